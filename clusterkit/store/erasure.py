@@ -34,7 +34,7 @@ delete from ck_task_outcome where kind = :kind and key = :key returning id"""
 
 
 class Erasure:
-    """The removal of one key. Posts that its entity has sent stay, and are still delivered.
+    """The removal of one key. Posts that it has sent to others stay, and are still delivered.
 
     Attributes:
         kind: Its kind.
@@ -44,7 +44,7 @@ class Erasure:
             is 0.
         now: The host's time, in microseconds since 1970.
         skipped: The tables that were left unchanged, because the database user lacks
-            privileges on them.
+            privileges on them. The log tables are never listed; see `logs.anchors`.
     """
 
     def __init__(self, kind: str, key: str) -> None:

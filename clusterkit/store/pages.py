@@ -1,8 +1,8 @@
 """The queries for a page of the rows of one kind: by key, or by an index.
 
-Run each of these functions with `Database.request`, in the mode `read`. A page begins after
-the last row of the previous page (keyset pagination), so a late page costs no more than the
-first.
+Run each of these functions with `Database.request`, in the mode `read` or `background`. A
+page begins after the last row of the previous page (keyset pagination), so a late page costs
+no more than the first.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """`LogCleaner`: removes the entries that a deletion or a trim has hidden.
 
 `ck_log_removal` lists the ranges of hidden entries, so any node can continue after a crash.
-The cleaner works in small transactions with pauses between them, and locks no row that an
-entity's commit needs. It works on a long range in parts, alternating with the other ranges.
-So the erasure of one key does not wait until another key's long log is gone.
+The cleaner removes entries in small transactions with pauses between them. Those lock no
+row that an entity's commit needs. It works on a long range in parts, alternating with the
+other ranges. So the erasure of one key does not wait until another key's long log is gone.
 """
 
 # ruff: noqa: S608 - statements are put together from constants

@@ -209,8 +209,9 @@ def read_pages(
 ) -> list[list[Row]]:
     """Return the `number`, `at` and `data` of the entries of each page, in their order.
 
-    All pages together are limited to `PAGE_BYTES`. If the first page alone is larger, it is
-    truncated. Later pages that do not fit are left out of the result.
+    All pages together are limited to `PAGE_BYTES`, plus the entry that crosses that bound.
+    If the first page alone is larger, it is truncated. Later pages that do not fit are left
+    out of the result.
     """
     wanted = []
     for n, request in enumerate(requests):
