@@ -194,7 +194,10 @@ class _File:
             os.close(number)
 
     def open_beside(self, suffix: str) -> Descriptor:
-        """Open a lock file next to the database, with the database's permissions and owner."""
+        """Open a lock file next to the database, creating it with the database's mode.
+
+        If this process runs as root, the file also gets the database's owner.
+        """
         found = self.check()
         flags = os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW
         with _registry_lock:

@@ -51,8 +51,8 @@ class Primary:
     Attributes:
         is_pooled: Whether the latest session goes through a pooler.
         epoch: An object that is replaced at each sign that the server may show a commit
-            which its standby lacks. The signs are a restart or change of the server, and a
-            session that has failed.
+            which its standby lacks. The signs are a restart or change of the server, a
+            session that has broken, and a temporary error, such as a lock timeout.
     """
 
     def __init__(self, location: StoreLocation, timeout: float) -> None:

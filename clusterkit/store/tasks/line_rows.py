@@ -47,7 +47,8 @@ NEXT_RUNS: Final = {
     where low < 0 and kind = :kind and key = :key and id in ({_NEXT_IDS})""",  # noqa: S608
 }
 """For each line of an entity, this query returns up to `limit` + 1 runs, beginning at the
-first run whose `RECORD_ID` is at least `id`. It does not read the other runs."""
+first run whose `RECORD_ID` is at least `id`. It does not read the other runs. Lines with
+the same hash count as one line here."""
 
 _FIRST: Final = """select id, name, task_key, data from ck_task
   where kind = {0}kind and key = {0}key and id >= {0}low and id < {0}high

@@ -33,9 +33,9 @@ class Notes(_Namespace):
     # branch did.
     origin: Sequence[Any] | None = None
     # Set when a replay has diverged, so that all nodes compare their replays with this
-    # step, and not only the node that ran it. It is "bug" if the step ran under `except` or
-    # `finally` because of a bug. On the step `STUCK`, it says that the replay had diverged
-    # when the task got stuck.
+    # step, and not only the node that ran it. It is also set, to "bug", if the step ran
+    # under `except` or `finally` because of a bug. On the step `STUCK`, it says that the
+    # replay had diverged when the task got stuck.
     diverged: bool | str | None = None
     # The step's deadline was given as a point in time, and not as a duration.
     absolute: bool | None = None
@@ -45,7 +45,7 @@ class Notes(_Namespace):
     deleted: bool | None = None
     # The limit or the child that the step waits for, as operators see it.
     waits_for: str | None = None
-    # When the step first asked for a slot, followed by the caps of its limit.
+    # When the step first asked for a slot with its limit's current caps, followed by those caps.
     numbers: Sequence[int] | None = None
     # The step waits for a slot, and none of its tries can have been interrupted.
     unbegun: bool | None = None
@@ -58,7 +58,7 @@ class Notes(_Namespace):
     # The times of the latest failed tries, in milliseconds after `began`.
     failed: Sequence[int] = ()
     # How many failed tries do not count against `tries=`, how many do not lengthen the
-    # pause, and how many have lost their slot; see `Tally`.
+    # pause, and how many further tries have lost their slot; see `Tally`.
     spared: Sequence[int] | None = None
     # The last failed try did not count against `tries=`.
     no_try: bool | None = None
