@@ -4,7 +4,8 @@ Cancelling such a saga does not interrupt its method. Instead the cancel is a *r
 end, which makes one of the saga's steps or waits fail, such as a call of `run.step` or
 `run.sleep`. The failure is stored in the step's row like any other failure. So a replay
 repeats it regardless of timing, and the saga takes a path that an ordinary failed step
-could also have led to.
+could also have led to. The exceptions are an operator's cancel, a deletion and an erasure,
+which do interrupt the method; see the levels in `sagas/lifecycle.py`.
 
     debit ── credit ──────────────────►   asked during `credit`: its try ends, and stands
     debit ─┬ credit: Cancelled ─ refund   asked during `debit`: `credit` never begins

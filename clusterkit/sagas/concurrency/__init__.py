@@ -18,6 +18,6 @@ a time limit for such a step to begin, or for such a timer to fire.
 A compensation must not act before the step that it undoes. So after a failure, a new step waits
 for the tries that other branches have under way.
 
-`sequencer.py` applies these rules to each call of `run.step`, `run.update`, `run.until`,
-`run.sleep` and `run.child`.
+`sequencer.py` applies most of these rules to each call of `run.step`, `run.update`,
+`run.until`, `run.sleep` and `run.child`.
 """

@@ -5,7 +5,7 @@ Say a timeout cancels the step `express`, and the task goes on to `post`. In a l
 the note `cancelled`, and the later run blocks at `express` until the task cancels it again.
 If no cancellation comes, the task has diverged.
 
-The note is stored before the next new step, or as soon as the task is only waiting. It is not
+The note is stored before the next new step, or once the task is only waiting. It is not
 stored earlier, because a bug or the shutdown of the event loop may have caused the
 cancellation. In that case, a later run should try the step.
 """
@@ -81,7 +81,8 @@ class CancelledSteps:
 
         If the cause is a failure in the parent, the level is `ASK`: a failing step of the
         child keeps its remaining tries. Otherwise a deadline may have passed, so the level is
-        `HURRY`: such a step gets no further try.
+        `HURRY`: such a step gets no further try. If the parent itself was asked to end at a
+        higher level, that level applies instead.
         """
         is_patient = self._has_failed if has_ended else self._is_after_failure
         return max(ASK if is_patient else HURRY, self._record.asked)

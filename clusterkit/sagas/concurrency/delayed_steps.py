@@ -64,7 +64,8 @@ class DelayedSteps:
         # step or wait was in progress.
         # The timers that were pending when that step began.
         self._timers: set[object] = set()
-        # This run's time minus the stored time, taken when the newest timer was set.
+        # This run's time minus the stored time, taken at the first such step after the
+        # newest timer was set.
         self._offset = 0.0
         # The seconds that the replay has skipped since that timer was set.
         self._saved: dict[str, float] = {}

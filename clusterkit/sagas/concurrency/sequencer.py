@@ -3,8 +3,9 @@
 When a task has concurrent branches, a call such as `run.step` cannot always begin or return
 at once. For example, a replay must return the winner of a race first, and a compensation
 must wait for the tries that are still running. Each other module of this package has one
-such rule. This module applies the rules in the right order, and tells those modules when a
-step or wait begins and ends.
+such rule. This module applies most of the rules in the right order, and tells their modules
+when a step or wait begins and ends. The code of the steps calls `PassedDeadlines`,
+`TakingWaits` and `ExpiredTimers.admit` directly.
 """
 
 from __future__ import annotations
