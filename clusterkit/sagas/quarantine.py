@@ -3,7 +3,7 @@
 When a host dies, any of its running tasks may be the cause. So a task that has seen several
 hosts die becomes a suspect, and suspects are restarted a few at a time. A task loses no
 attempt while it waits here. An innocent task, which merely ran on the same hosts as the
-culprit, thus gets an attempt apart from the culprit.
+culprit, thus has a chance of an attempt apart from the culprit.
 
 A suspect is *on trial* from the start of its attempt until it makes progress, or has run
 for `TRIAL` seconds. The suspect has then *survived* its trial. At first a host admits only one
@@ -40,7 +40,8 @@ class Suspect(Enum):
     # At worst the task is suspended (held), and keeps its record.
     KEPT = auto()
     # The task could use up its attempts, and never be restarted. So while the quarantine is
-    # testing this task, the host retries no work that was suspended for killing hosts.
+    # testing this task, the host delays automatic retries of work that was suspended for
+    # killing hosts.
     AT_RISK = auto()
 
 

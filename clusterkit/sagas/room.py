@@ -116,8 +116,8 @@ class TaskRoom:
     def has_suspect_at_risk(self) -> bool:
         """Whether the quarantine is testing a task that could use up its attempts.
 
-        Meanwhile the host retries no work that was suspended (held) for killing hosts,
-        because the host's death would count against the tested task.
+        Meanwhile the host delays automatic retries of work that was suspended (held) for
+        killing hosts, because the host's death would count against the tested task.
         """
         return any(map(self.quarantine.is_on_trial, self.quarantine.at_risk))
 

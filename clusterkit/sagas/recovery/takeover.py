@@ -54,7 +54,8 @@ class _Conflict:
     Attributes:
         abandoned: The open attempts that no host runs any more.
         is_waiting: Whether this host leaves the tasks alone.
-        has_rival: Whether this host has seen an attempt of another host.
+        has_rival: Whether a poll has suggested that another host runs the tasks, or `losses`
+            has been above one.
         is_polling: Whether a poll is in progress, waiting for the host's admission control
             or for the store.
         version: The entity's revision at this host's last poll.

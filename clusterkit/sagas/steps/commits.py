@@ -58,7 +58,7 @@ class StepCommits:
         runs_undoable_method: Whether the saga has `undo=True`, and this run executes its
             method rather than its undos.
         is_stopped: Whether that method has ended or is cancelled, so that no step or wait may
-            continue.
+            continue. A shielded try that has begun may still finish, and store its outcome.
     """
 
     def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:

@@ -2,7 +2,8 @@
 
 The name is `self.charge` for a method of the entity, `charge` for a function in the same
 module as the entity's class, and `billing:charge` for a function elsewhere. So the name stays
-valid if the entity's class or module is renamed.
+valid if the entity's class or module is renamed. A static method or a class method is an
+exception, because its name includes the name of its class.
 """
 
 from __future__ import annotations
@@ -24,10 +25,11 @@ MAX_NAME: Final = 120
 
 
 def with_function(step: Step, function: Any, entity: object) -> Step:
-    """Return the step with its function's name as a note, unless the function is local.
+    """Return the step with its function's name as a note.
 
-    An undo gets no such note either, because its step runs an internal function of
-    clusterkit, whose module may move.
+    There is no note if the name contains `<locals>`, or is longer than `MAX_NAME`. An undo
+    gets no such note either, because its step runs an internal function of clusterkit, whose
+    module may move.
     """
     name = function_name(function, entity)
     is_named = "<" not in name and len(name.encode()) <= MAX_NAME
@@ -35,7 +37,10 @@ def with_function(step: Step, function: Any, entity: object) -> Step:
 
 
 def function_name(function: Any, entity: object) -> str:
-    """Return the name of a step's function. The name of a local function contains `<locals>`."""
+    """Return the name of a step's function.
+
+    Every lambda is named `lambda`. The name of any other local function contains `<locals>`.
+    """
     while isinstance(function, partial):
         function = function.func
     if not hasattr(function, "__qualname__"):
