@@ -117,7 +117,7 @@ class StepTry:
             )
 
     def hold(self, error: Exception) -> None:
-        """Hold the step for an operator with this error, no matter how the try ends."""
+        """Hold the step for an operator with this error, whether the try returns or fails."""
         if self.is_open:
             self._holds[self.name] = error
 

@@ -59,7 +59,7 @@ class StepTurn(TaskTurn):
         self._settled = self._commits.new_event()
 
     async def call(self, function: Callable[..., Any], args: Sequence[Any]) -> None:
-        """Run the function in the turn, and wait until the store has confirmed the turn."""
+        """Run the function in the turn, and wait for the turn's commit, if it needs one."""
         self._function = function
         await self.__aenter__()
         current_turn.set(self._turn)

@@ -13,7 +13,8 @@
    effect only when the marked steps have finished. After the end, no step or wait begins, and
    the method never starts again.
 3. A try of a step with an undo is shielded from cancellation (`guard`). The run is
-   interrupted once the last such try and its threads have ended.
+   interrupted once the last such try and its threads have ended. A try gets up to its
+   `timeout`, or else `LAST_TRY` more seconds. The threads then get up to `WARN_AFTER` seconds.
 4. The next run calls `unwind` instead of the method. It runs the undos that are due
    (`effects`). Each undo is an ordinary step, which is retried, parked, moved and listed like
    any other. That run then ends with the outcome in the row `END`, or as cancelled if there
