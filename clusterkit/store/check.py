@@ -1,4 +1,4 @@
-"""`store check`: tries out a node's start on a store, without creating anything."""
+"""`store check`: tries out a node's start on a store, without leaving any new table behind."""
 
 from __future__ import annotations
 

@@ -12,7 +12,9 @@ PostgreSQL normally shows a commit only after the synchronous standby has confir
 if that wait is interrupted, for example by a restart, the commit becomes visible although
 the standby may lack it. Each sign of such an interruption begins a new *epoch*. A request
 returns only after some write of the current epoch has reached the standby, which then has
-all earlier commits, too. So a failover loses nothing that a request has returned.
+all earlier commits, too. So a failover to that standby loses nothing that a request has
+returned. The exceptions are a save that has written nothing, and a request with
+`needs_standby=False`: neither waits for the standby.
 
 `Database` also owns the store's background tasks. A node calls `open`, and starts `run`.
 When the node shuts down, it calls `drain`, `cut` and `aclose`.
@@ -91,8 +93,8 @@ class Database:
         id: The random id that the store got with its tables; "" before `open`.
         retries: Number of attempts that have failed for a reason that may be temporary.
         durations: How long requests took with all their attempts, by mode.
-        is_down: Whether the most recently finished request has timed out. The node then
-            probes the store until it answers.
+        is_down: Whether a request has timed out, and none has succeeded since. The node then
+            probes the store until it answers. See `read_in_background` for an exception.
         full_until: Until when `store_up` reports a full disk, in trio's time.
         answered_at: When a request has last succeeded, in trio's time.
         latency: The duration in seconds of the last batch that had one request, or of a
@@ -195,8 +197,8 @@ class Database:
     ) -> R:
         """Return the result of a read, on a connection that no actor call is waiting for.
 
-        If this read times out while the store answers other requests, the store does not
-        count as down. See `transact`.
+        If this read times out without a failed attempt, and the store answers other requests,
+        the store does not count as down. See `transact`.
         """
         result, _ = await self.request(work, "background", timeout)
         return result
@@ -403,7 +405,10 @@ class Database:
     async def _run_replicated(
         self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt
     ) -> R:
-        """Make one attempt, and return once the standby has all that the attempt has seen."""
+        """Make one attempt, and return once the standby has all that the attempt has seen.
+
+        A save that has written nothing does not wait for the standby.
+        """
         epoch, attempt.replicated_epoch = self._epoch, self._replicated_epoch
         result = await self._engine.run(work, mode, attempt)
         if mode in READS and epoch is self._epoch is not self._replicated_epoch:

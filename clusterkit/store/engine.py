@@ -67,7 +67,7 @@ class Query(Generic[R]):
     """A read or a save that is one statement on PostgreSQL, and has no other effect.
 
     The engine may call `statement` and `result` instead of calling the query itself. Both
-    methods run in the node's thread, so they must not block.
+    methods may run in the node's thread, so they must not block.
     """
 
     __slots__ = ()

@@ -49,8 +49,9 @@ if TYPE_CHECKING:
 _Work: TypeAlias = "Callable[[], Awaitable[object]]"
 
 LAST_TRY: Final = 60.0
-"""Seconds that a try without a `timeout` may keep running after its step is cancelled. An
-operator may also skip an undo once its try has run for this long."""
+"""Seconds that a try may keep running after its step is cancelled, if the step has an undo and
+no `timeout`. An operator may also skip an undo or a final step once its try has run for this
+long."""
 
 
 class StepGuard:

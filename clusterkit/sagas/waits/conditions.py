@@ -3,8 +3,8 @@
 After a change, a single trial turn calls all conditions of the entity. That turn is always
 rolled back, and never reaches the store. A wait is woken only if its condition is true or
 raises in the trial, or if its last try has raised. The wait then gets its own `StepTurn`,
-which calls the condition again and decides. That turn runs next, so that no later message or
-deadline overtakes the change.
+which calls the condition again and decides. If the task can resume at once, that turn runs
+next, so that no later message or deadline overtakes the change.
 
 A condition may change the state, and so mislead the conditions that are called after it.
 Therefore a batch of false results is trusted only if the state is unchanged afterwards.

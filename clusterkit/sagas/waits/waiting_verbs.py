@@ -97,7 +97,7 @@ class WaitingVerbs:
                 self._commits.runtime.timers.call_after(SETTLED, forget)
 
     def check_volatile_state(self, volatile: VolatileState) -> bool:
-        """Return whether parking would lose volatile state.
+        """Return whether parking would lose volatile state, or would have at the last check.
 
         Log a warning once that state has kept the task in memory for the entity's `idle`
         time.
