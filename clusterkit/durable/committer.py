@@ -93,7 +93,8 @@ class Committer:
     def places(self) -> int:
         """The capacity that is left in the next batch of commits.
 
-        An entity uses one unit, or one for each of its turns that adds rows, such as posts.
+        An entity uses one unit. If its turns add rows, such as posts, it instead uses one or
+        two units for each such turn.
         """
         return self.size.most_waiting - self._commits.places - self._expected.places
 

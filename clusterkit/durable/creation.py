@@ -3,9 +3,10 @@
 When a key has no stored state, its first turn would write what `init` has done, and any
 random default. So that turn is *withheld*: it is not passed to the output gate yet.
 
-If the key was never deleted, the withheld turn commits together with the first message that
-is not read-only. A watcher of a feed sends no such message. If the key was deleted, the
-withheld turn commits only with a turn that changes the state, a reminder or a durable task.
+If the key was never deleted, the withheld turn goes to the gate as soon as a call, cast or
+post that is not read-only begins its turn. A watcher of a feed sends no such message.
+Otherwise the withheld turn commits only with a turn that changes the state, a reminder or a
+durable task, or that pauses or resumes a limit after `init` has also done so.
 Until that commit, a feed's snapshot sees empty `Log`s; see `logs`.
 """
 

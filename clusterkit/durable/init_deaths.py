@@ -13,9 +13,9 @@ that event. A start for a caller is never counted or delayed. Neither is a start
 reminder, because the reminder's own count covers `init`.
 
 Once two crashes are counted, a host tries again only after it has itself been running for
-the length of the delay. If it dies of something else meanwhile, the count does not rise. So
-a slow `init` is not suspended merely because it ran on a host that kept crashing for
-another reason.
+the length of the delay, but at most `LONGEST_PAUSE`. If it dies of something else meanwhile,
+the count does not rise. So a slow `init` is not suspended merely because it ran on a host
+that kept crashing for another reason.
 """
 
 from __future__ import annotations
@@ -182,7 +182,7 @@ class InitDeaths:
     async def _wake_after(self, seconds: float, name: str, args: list[object]) -> None:
         """Repeat a refused wake-up after a delay.
 
-        The sender repeats the wake-up too, but an alarm would do so only after minutes.
+        The sender repeats the wake-up too, but an alarm may wait minutes before it does.
         """
         await trio.sleep(seconds)
         with suppress(ClusterError):

@@ -2,8 +2,8 @@
 
 So nobody sees a change that is not stored. An entity has at most one commit in flight. The
 turns that end meanwhile form a group, which shares the next commit. If no turn of the group
-has changed anything, a *version check* replaces the commit. That is a read which confirms
-that no other node has changed the row.
+has changed anything, a *version check* normally replaces the commit. That is a read which
+confirms that no other node has changed the row.
 """
 
 from __future__ import annotations

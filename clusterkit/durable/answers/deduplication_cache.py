@@ -4,7 +4,9 @@
 
 So middleware sees each attempt, also one that gets a stored answer. An attempt that
 middleware or `recall` refuses is recorded nowhere. The error of such an attempt does not
-tell the caller whether an earlier attempt has taken effect.
+tell the caller whether an earlier attempt has taken effect. The exception is a refusal for
+the idempotency key or the arguments, such as `KeyReused`: it may be stored like an error of
+the handler.
 
 A caller numbers its calls, and repeats one whose answer it has not received; each
 sending is an *attempt*. Its *low-water mark* is the lowest number that it still awaits.

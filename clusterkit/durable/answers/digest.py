@@ -5,11 +5,11 @@ a default, in any order of a set or a dict. A value that equals its default is l
 the digest also stays the same when a release adds a parameter or a field with a default.
 
 A pydantic model may *draw* a default, that is, generate it anew for each instance, such as
-a random id or the current time. So a call has a second digest, without the fields that its
-caller has left unset. A call is a repeat if it shares a digest with the first call that had
-its key.
+a random id or the current time. So a call has a second digest, without the fields that still
+have such a drawn default. A call is a repeat if it shares a digest with the first call that
+had its key.
 
-Digests are stored. So any change in how they are computed makes repeated calls raise
+Digests are stored. So a change in how they are computed can make repeated calls raise
 `KeyReused`.
 
 The *canonical form* of a value is the bytes that are hashed. A letter tags each part:

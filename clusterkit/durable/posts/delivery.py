@@ -227,7 +227,7 @@ class PostDelivery:
         )
 
     async def _run_for_task(self, content: Content) -> Turn:
-        """Handle a post that cancels a child or reports its outcome. No user code runs."""
+        """Handle a post that cancels a child or reports its outcome. No handler runs."""
         turn = self._activation.begin()
         turn.observe(self._on_commit_end)
         try:
