@@ -270,7 +270,7 @@ class Turn:
         self._after_undo.append(callback)
 
     def observe(self, observer: Callable[[NotSaved | None], object]) -> None:
-        """Call a function when the turn leaves the gate: with its error, or None if confirmed."""
+        """Call a function when the turn leaves the gate: with `NotSaved`, or None if confirmed."""
         self._observers += (observer,)
 
     def tell_observers(self, error: NotSaved | None) -> None:

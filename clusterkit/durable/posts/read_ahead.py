@@ -6,7 +6,8 @@ commits late with a low id, and deliver the next post of that sender first.
 
 So a read from the start also lists the ids of the posts that follow, and the next pages
 deliver only the listed posts. Together, those pages act like one large page that was read
-at one moment. Each list is longer than the one before, so reads from the start become rare.
+at one moment. Each list is longer than the one before, up to `MAX_IDS`, so reads from the
+start become rare.
 """
 
 from __future__ import annotations

@@ -13,10 +13,11 @@ For any other kind with durable tasks, the host *waits*.
   living host *answers* by changing its own row. A row is deleted if its host does not
   answer, or if its process has ended (`others.py`). So idle hosts write nothing, and no
   clocks are compared.
-- A host *sees* the live members of its ring that host entities. It *misses* any working
-  host that it does not see. It dials a missed host, but only after that host's row has
-  changed (`meetings.py`). In a copy of the store the copied rows never change, so a staging
-  host with a copy of production's store never dials production.
+- A host *sees* the live members of its ring that host entities. It *misses* a working
+  host that it does not see; `Sight.missed` says when a host from outside its ring counts. It
+  dials a missed host, but only after that host's row has changed (`meetings.py`). In a copy
+  of the store the copied rows never change, so a staging host with a copy of production's
+  store never dials production.
 - A host begins to work only if it misses nobody. If a host that it has seen disappears,
   that is a *loss*. The remaining host then waits, dials the lost host again (`losses.py`),
   and *votes*. If at least half of the working hosts are on its side, it deletes the rows of

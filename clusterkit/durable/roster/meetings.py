@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from clusterkit.store.host_rows import HostRow
 
 MEET_TIMEOUT: Final = 5.0
-"""The timeout for meeting a host, and the pause between two tries at one host, in seconds."""
+"""The timeout for meeting a host, and the least time between the starts of two tries at one
+host, in seconds."""
 
 
 class Obstacle(NamedTuple):

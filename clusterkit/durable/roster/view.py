@@ -126,7 +126,10 @@ class HostView:
         )
 
     def _owned_kinds(self) -> list[str]:
-        """Return the kinds for which this host owns keys; none if it is offline, for example."""
+        """Return the kinds for which this host owns keys; none if it is offline, for example.
+
+        While the host is starting, return all its kinds with durable tasks.
+        """
         router, me = self._runtime.router, self._runtime.name
         taken = next((h.kinds for h in router.placement.hosts if h.node.id == me), ())
         return [kind for kind in self.tasks if router.is_starting or kind in taken]
@@ -208,8 +211,8 @@ class HostView:
     def _follow_meetings(self, missed: Mapping[str, list[str]]) -> None:
         """Warn once if this host cannot meet a missed host.
 
-        Until a meeting has failed, a newly started host makes its callers wait for the
-        meeting.
+        Until a meeting has failed, a newly started host that is still alone makes its callers
+        wait for the meeting, for at most `host_discovery.ROUND_TIMEOUT`.
         """
         own, rows = self.identity(), self._others.rows
         can_meet = not all(obstacle_between(own, rows[key]) for key in missed)
