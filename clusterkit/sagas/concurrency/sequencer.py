@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 _ACTING: Final = "step", "update", "child"
 
 CANCEL_PASSES: Final = 4
-"""How many event loop iterations a `task.cancel()` needs to reach the `run.child` in its
-branch."""
+"""How many event loop iterations a `task.cancel()` gets to reach the `run.child` in its
+branch. It needs one, and one more for each nested task group."""
 
 
 class VerbSequencer:
