@@ -73,8 +73,8 @@ def check_text(text: object, what: str, most: int = MAX_KEY) -> str:
         raise past_limit(
             ConfigError(f"{what} {text[:50]!r} has a NUL character; escape it")
         )
-    # For a subclass of `str`, such as an enum member, return a plain `str`. Otherwise
-    # psycopg would write the member's name, and SQLite its value.
+    # For a subclass of `str`, such as an enum member, return a plain `str`. The stored
+    # text then does not depend on how a database driver treats that class.
     return text if type(text) is str else data.decode()
 
 

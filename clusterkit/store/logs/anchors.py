@@ -7,9 +7,10 @@ sign of a deletion.
 
 Each log also has a *control row* in `ck_reminder`, which such a deletion leaves in place.
 So if both rows are missing, the reminders were dropped, or not restored from a backup, and
-the log does not count as deleted. The control row sorts before the anchor. If the reminders
-are dropped in several steps, the control row thus goes first, and the log never looks
-deleted in between.
+the log does not count as deleted. When release 0.2.0 drops a kind's reminders, it deletes
+both rows, in key order and possibly in several steps. The control row sorts before the
+anchor, so it goes first, and the log never looks deleted in between. Later releases keep
+both rows when they drop reminders.
 
 Editing a dump can also damage or lose an anchor. So a log that has only its control row
 counts as deleted only if its key has no state, or if the control row is marked. A deletion
