@@ -36,8 +36,9 @@ steady."""
 
 DOUBT: Final = 86_400.0
 """Seconds for which `surely_past` ignores a forward jump of the store's clock, even if the
-host's clock agrees with the new time. After that long, hardly any call or idempotency key
-from before the jump is still valid."""
+host's clock agrees with the new time. After that long, most calls and idempotency keys from
+before the jump have expired. The idempotency keys that durable tasks send last longer; see
+`TASK_KEY_LIFE`."""
 
 RECHECK: Final = 1.0
 """Seconds between two readings, while the time is not steady."""

@@ -124,7 +124,7 @@ def key_row(attempt: CallAttempt, answer: bytes = b"") -> bytes:
     """Encode the row of an idempotency key, from the first call with that key.
 
     If the call has a second digest, that is appended to the answer as an extra field, which
-    older releases ignore.
+    release 0.2.0 ignores.
     """
     (whole, given), header = attempt.digests, attempt.header
     if answer and given != whole:
