@@ -42,9 +42,9 @@ class Cruncher(Entity, kind="cruncher"):
 
 
 @contextmanager
-def running(workers):
-    """Run the command; the value is the addresses of its nodes."""
-    words = ["run", "host", "--port", "0", "--entity", "workers:Cruncher"]
+def running(*options, workers=None):
+    """Run `cluster-cli run` in this folder; the value is the addresses of its nodes."""
+    words = ["run", "host", "--port", "0", *options]
     words += ["--workers", str(workers)] if workers else []
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -122,8 +122,8 @@ def main():
     compute(STEPS * 10)
     handler = (process_time() - began) * 100
     with (
-        running(None) as single,
-        running(options.workers) as several,
+        running("--entity", "workers:Cruncher") as single,
+        running("--entity", "workers:Cruncher", workers=options.workers) as several,
         ProcessPoolExecutor(options.workers, get_context("spawn")) as pool,
     ):
         hosts, alone, together, gain, plain, by_cpu = trio.run(
