@@ -1,4 +1,7 @@
-"""Commits the pause or resume of a limit, either with a turn or in its own transaction.
+"""Stores that a `Limit`, a queue of steps, has been paused or resumed.
+
+The change commits either with the caller's turn (a durable entity's transaction), or in a
+transaction of its own.
 
 `action` is the name of the node's method that was called, such as `pause_limit`.
 """

@@ -133,7 +133,7 @@ def _parameters(handler: Handler) -> tuple[dict[str, int], dict[int | str, Any]]
 
 @lru_cache(maxsize=1024)
 def _field_defaults(cls: Any) -> dict[str, Any]:
-    """Return the defaults of the fields of a class that are the same for each instance."""
+    """Return each field's default, if every instance of the class gets the same one."""
     # Other fields get `MISSING`.
     return {
         name: field.factory()

@@ -188,8 +188,8 @@ class HostView:
     def apply(self) -> None:
         """Act on the last decision.
 
-        Set when each wait ends at the latest, log why a wait lasts, and tell the rest of
-        the host which kinds wait.
+        Set a deadline for each wait, and log why a wait lasts. Then tell the rest of the
+        host which kinds are waiting.
         """
         missed, kind_waits = self.missed(), self._host.kind_waits
         self._limit_waits(missed)

@@ -65,7 +65,11 @@ class RequestPolicy(EndPolicy):
             raise
 
     def enter(self, name: str, verb: str, *, is_stop: bool) -> None:
-        """Record that a step or wait begins. After a failure, a step or child may compensate."""
+        """Record that a step or wait begins, and whether a request to end may make it fail.
+
+        A step or child that begins after a failure could be a compensation, so a request to
+        end does not make it fail.
+        """
         self._has_failed |= _is_under_rejection()
         # A `run.sleep` of 0 seconds marks a point where the saga may stop. It fails even if
         # the saga has caught an earlier cancel.

@@ -80,7 +80,8 @@ class QueuedSteps:
 
         Such a branch is not compensating.
         """
-        if branch is not None:  # Python may be closing an abandoned coroutine
+        # There is no branch while Python closes an abandoned coroutine.
+        if branch is not None:
             self._siblings = self._siblings or WeakSet()
             self._siblings.add(branch)
 

@@ -37,7 +37,8 @@ logger = logging.getLogger("clusterkit.entities")
 BATCH: Final = 5000
 """Task records in one statement."""
 
-# A row changes only if it is as this host has committed it, so a repeat does no harm.
+# A row is updated only if it still has the counts that this host has committed. So running
+# the statement twice does no harm.
 # A row that a commit has locked is skipped, since waiting for it could deadlock.
 _RELEASE: Final = {
     "postgresql": """

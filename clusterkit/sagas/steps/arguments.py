@@ -143,7 +143,10 @@ class ArgumentSnapshot:
                 waiting += parts
 
     def texts(self, root: object, other: ArgumentSnapshot) -> set[str]:
-        """Return the comparable values in an object, skipping objects that `other` also has."""
+        """Return, as text, each value within `root` whose type is in `_COMPARED`.
+
+        Containers and records that `other` also has are not searched.
+        """
         waiting, seen, texts = [root], set(), set()
         while waiting:
             key = id(value := waiting.pop())
