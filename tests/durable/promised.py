@@ -159,6 +159,9 @@ ROSTER = {
     "progress": [Promise("wait-ends"), STARTS_AGAIN, POST, REMINDER],
     "once": [POST, REMINDER, HOOK],
     "meet": [Promise("hosts-meet-through-store")],
+    "settle": [Promise("hosts-settle")],
     "idle": [Promise("idle-hosts-write-nothing")],
     "blackout": STRICTER,
+    "pause": STRICTER,
+    "callers": STRICTER,
 }

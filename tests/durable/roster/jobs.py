@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import trio
 
-from clusterkit import DurableEntity, TaskRun, call, cast, saga, task
+from clusterkit import DurableEntity, GenServer, TaskRun, call, cast, saga, task
 
 GRACE = 600.0
 """Longer than any work. So no move to a key's new owner cancels a task or a step."""
@@ -25,18 +25,27 @@ class Violation(NamedTuple):
 class KeptTasks:
     """Judges that nothing runs again, or gives up, after it has begun on a healthy host.
 
-    A *piece* is a task without steps, or one step. The judge has two excuses. A caller on the
-    other side has used the piece's entity. Or the entity has a post, a reminder or a parked
-    saga, and has started on a host of the other side after that host has had a caller.
+    A *piece* is a task without steps, or one step. The judge has three excuses:
+
+    - A caller on the other side has used the piece's entity.
+    - The entity has a post, a reminder or a parked saga, and has started on a host of the
+      other side after that host has had a caller.
+    - The entity has started on one of the `rivals`.
 
     Attributes:
         healthy: The hosts that have reached the store and a majority since they started.
         has_stored_work: The keys with a post, a reminder or a parked saga.
+        rivals: The hosts on both sides, when a host has returned to hosts that it has never
+            met. They may have taken it for dead.
+        has_paused: The hosts that have been frozen briefly. No promise covers them.
+        holds_callers: Whether new hosts must hold their callers until they have met. No
+            promise says so, but they do if nothing else happens.
         kind: That of its violations.
     """
 
     def __init__(self, tell, violations):
         self.healthy, self.has_stored_work, self.counts = set(), set(), Counter()
+        self.rivals, self.has_paused, self.holds_callers = set(), set(), False
         self.kind = "kept"
         self._tell, self._violations = tell, violations
         self._began_on = {}  # by key and piece
@@ -70,13 +79,38 @@ class KeptTasks:
             return
         if self.kind == "blackout" and {*self._visits[key]} == {host}:
             return  # a commit has failed in the outage, which restarts its entity
-        if key in self._excused:
-            self.counts["excused"] += 1
-            return
+        kind = "pause" if host in self.has_paused else self.kind
+        if key in self._excused or self.rivals & {*self._visits[key]} - {host}:
+            if not self.holds_callers:
+                self.counts["excused"] += 1
+                return
+            kind = "callers"
         text = f"{piece} of key {key} began on the healthy host {host}, and {what}"
         self._tell(f"WRONG: {text}")
         text += f"; {self._visits[key]} have loaded the key"
-        self._violations.append(Violation(self.kind, text))
+        self._violations.append(Violation(kind, text))
+
+
+class Model(GenServer):
+    """An actor that makes the start of its host slow."""
+
+    def __init__(self, seconds):
+        self.seconds = seconds
+
+    async def init(self) -> None:
+        await trio.sleep(self.seconds)
+
+
+class Report(DurableEntity[None], kind="report"):
+    """A second kind, which only some hosts run. Its sagas merely have to end."""
+
+    @call
+    async def begin(self, until: float) -> None:
+        await self.write.start(until)
+
+    @saga
+    async def write(self, run: TaskRun, until: float) -> None:
+        await run.step("write", trio.sleep_until, until)
 
 
 def job_class(kept, *, hooks_remind):

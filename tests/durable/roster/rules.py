@@ -8,8 +8,9 @@ Each has one fault that makes its absence show. To see which of 5 seeds fail wit
 from __future__ import annotations
 
 import sys
+from math import inf
 
-from clusterkit.durable.roster import decision
+from clusterkit.durable.roster import decision, meetings
 from clusterkit.durable.roster.losses import Losses
 from clusterkit.durable.roster.meetings import HostMeetings
 from clusterkit.durable.roster.others import OtherHosts
@@ -18,18 +19,21 @@ from clusterkit.durable.roster.view import HostView
 from clusterkit.entities.kind_waits import KindWaits
 from tests.durable.rules import Rule, around, returns
 
-from .world import NEW_HOSTS, Fault, Schedule, play
+from .schedule import Fault, Schedule
+from .world import NEW_HOSTS, play
 
 
 class RosterRule(Rule):
-    """A rule that the roster's world notices, with three hosts and no callers on the other side."""
+    """A rule that the roster's world notices, with no callers on the other side.
+
+    Its options are `hosts`, which is 3 by default, and the fields of each `Fault`.
+    """
 
     def play(self, seed):
-        faults = tuple(Fault(what, 1, 15) for what in self.faults.split())
-        usual = {"hosts": 3, "has_callers": False, "hooks_remind": False}
-        violations, _, story = play(
-            Schedule(seed, faults=faults, **usual | self.options)
-        )
+        options = {"hosts": 3} | self.options
+        hosts = options.pop("hosts")
+        faults = tuple(Fault(what, 1, 15, **options) for what in self.faults.split())
+        violations, _, story = play(Schedule(seed, hosts, faults))
         return violations, story
 
 
@@ -49,6 +53,21 @@ def answer_no_new_host(others, note_read, *args, **options):
     note_read(others, *args, **options)
     if any(row.name in NEW_HOSTS for row in others.rows.values()):
         others.owes_answer = False
+
+
+@around(HostView, "to_meet")
+def dial_only_workers(view, to_meet):
+    return {key: other for key, other in to_meet(view).items() if other.row.works}
+
+
+@around(OtherHosts, "note_write")
+def count_each_answer(others, note_write, **options):
+    others._asked_at = -inf
+    note_write(others, **options)
+
+
+def fail_early_meetings(patch):
+    patch.setattr(meetings, "CallTimeout", type("NeverRaised", (Exception,), {}))
 
 
 RULES = {
@@ -72,7 +91,33 @@ RULES = {
     "a host dials the hosts in the store": RosterRule(
         returns(HostMeetings, "meet_next"), "meet", "no_seeds"
     ),
-    "only a new or waiting host asks": RosterRule(always_ask, "idle", "no_seeds"),
+    "a host that sees all working hosts does not ask": RosterRule(
+        always_ask, "idle", "no_seeds"
+    ),
+    "a working host asks while it has a rival": RosterRule(
+        returns(HostView, "rivals", {}),
+        "settle",
+        "freeze",
+        options={"hosts": 1, "newcomers": 1},
+    ),
+    "rivals that cannot meet raise the alert": RosterRule(
+        around(HostView, "_lasting_rivals")(lambda *_: iter(())),
+        "settle",
+        "loopback freeze",
+        options={"hosts": 1},
+    ),
+    "waiting hosts dial each other": RosterRule(
+        dial_only_workers, "callers", "replace", options={"hosts": 1, "newcomers": 4}
+    ),
+    "answers to other hosts do not count against a silent row": RosterRule(
+        count_each_answer, "pause", "pause", options={"hosts": 1, "newcomers": 3}
+    ),
+    "a meeting does not fail through the host's own start": RosterRule(
+        fail_early_meetings,
+        "callers",
+        "scale_up",
+        options={"hosts": 1, "newcomers": 2, "init": 9},
+    ),
 }
 
 

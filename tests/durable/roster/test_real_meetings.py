@@ -7,8 +7,9 @@ import pytest
 import trio
 
 from tests import certificates
-from tests.durable.hosts import environment
+from tests.durable.hosts import environment, until_hosted_by
 from tests.durable.roster.real_hosts import PATIENT, Site
+from tests.promises import Promise
 from tests.store.fixtures import release_or_skip
 from tests.waiting import eventually
 
@@ -118,3 +119,18 @@ async def test_a_ring_with_a_host_that_has_no_roster(tmp_path, postgres_url):
         await site.end("old", signal.SIGKILL)
         await eventually(lambda: site.starts_of(keys["old"]) == 4)
         assert site.starts_of(keys["a"] + keys["b"]) == 4
+
+
+@Promise("hosts-settle")
+async def test_a_frozen_host_meets_the_hosts_that_have_replaced_it(
+    tmp_path, postgres_url
+):
+    with Site(tmp_path, postgres_url) as site:
+        await site.start("a", variables={})
+        keys = await site.begin("a")
+        site.processes["a"].send_signal(signal.SIGSTOP)
+        await site.start_all("bc")
+        await eventually(lambda: site.starts_of(keys["a"]) >= 2 * len(keys["a"]))
+        site.processes["a"].send_signal(signal.SIGCONT)
+        async with site.client("a") as client:
+            await until_hosted_by(client, "export", [*map(str, range(200))], "abc")

@@ -6,7 +6,8 @@ from tests.durable.promised import ROSTER
 from tests.promises import judge
 
 from .rules import RULES
-from .world import Schedule, play
+from .schedule import Schedule
+from .world import play
 
 SEEDS = 8
 """Seeds in which the judge has to miss a rule. Mostly the first will do."""

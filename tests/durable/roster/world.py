@@ -1,6 +1,7 @@
 """Hosts of one store under overlapping faults, in which some of them cannot see the others.
 
-Each seed begins some work on each key, plays one to three faults, and waits for the work to end.
+Each seed begins some work on each key, plays one to three faults, checks that the hosts settle,
+and waits for the work to end. A *group* is the hosts that can reach each other after the faults.
 The judge needs no private part of the package. To play the seeds 0 to 199, or to tell one story:
 
     python -m tests.durable.roster.world 0 200
@@ -13,31 +14,25 @@ import logging
 import sys
 from collections import Counter
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from functools import partial
-from random import Random
-from typing import NamedTuple
 
 import trio
 
 from clusterkit.errors import ClusterError
+from clusterkit.metrics import Metrics
 from clusterkit.store.tasks.record_rows import PARKED
 from clusterkit.testing import simulate
-from tests.durable.roster.jobs import KeptTasks, Violation, job_class
+from tests.durable.roster import settling
+from tests.durable.roster.jobs import KeptTasks, Model, Report, Violation, job_class
+from tests.durable.roster.schedule import Schedule
 from tests.durable.world import insist, play_seeds
 from tests.promises import OVERTIME
 from tests.sim.rings import at
 from tests.waiting import eventually
 
 STORE = "jobs.db"
-HOSTS, NEW_HOSTS = "abcde", "xyz"
+HOSTS, NEW_HOSTS = "abcde", "fghijklmnopqrstuvwxyz"
 KEYS = 12
-
-FAULTS = (
-    *("unplug", "partition") * 3,
-    *("no_seeds", "bad_seed", "stray", "stray"),
-    *("freeze", "kill", "kill", "stop", "outage", "outage", "wipe"),
-)
 
 SETTLED = 90.0
 """Seconds after the last fault, or after the last work is due, within which all must be well."""
@@ -45,56 +40,17 @@ SETTLED = 90.0
 UNFINISHED = "ck_task", "ck_post", "ck_reminder"
 
 
-class Fault(NamedTuple):
-    """A method of the world, when it begins, and for how long it lasts."""
-
-    what: str
-    begins: float
-    seconds: float
-
-
-@dataclass(frozen=True)
-class Schedule:
-    """What a seed has drawn. A rule sets some of it, so that nearly any seed needs that rule.
-
-    Attributes:
-        has_callers: Whether callers use the hosts that a fault has parted from the others.
-        hooks_remind: Whether the hook of a task sets a reminder.
-    """
-
-    seed: int
-    hosts: int
-    faults: tuple[Fault, ...]
-    has_callers: bool
-    hooks_remind: bool
-
-    @classmethod
-    def drawn(cls, seed):
-        rng = Random(f"roster {seed}")
-        faults = [
-            Fault(rng.choice(FAULTS), rng.uniform(0, 12), 2 * 60 ** rng.random() ** 1.5)
-            for _ in range(rng.choice((1, 2, 2, 3)))
-        ]
-        hosts = rng.choice((2, 3, 3, 4, 5, 5))
-        has_callers, hooks_remind = rng.random() < 0.3, rng.random() < 0.2
-        if rng.random() < 0.08:
-            faults = [faults[0]._replace(what="blackout")]
-        return cls(seed, hosts, tuple(faults), has_callers, hooks_remind)
-
-    @property
-    def seconds(self):
-        """When the last fault ends."""
-        return max(fault.begins + fault.seconds for fault in self.faults)
-
-
 class RosterWorld:
     """Plays a schedule.
 
     Attributes:
-        members: The hosts with the right cookie that have started, and have not been stopped.
+        members: The hosts of jobs that have started and have not been stopped, except for
+            the strays and those that have started behind a firewall.
         joining: Those of them that have not seen all the others yet.
-        strays: The hosts with a wrong cookie.
+        strays: The hosts that can meet no other, through a wrong cookie or loopback.
+        kinds: The kinds that each host runs.
         busy: The hosts that a fault has frozen, or is ending or starting.
+        paused: Those of them that are frozen so briefly that they stay healthy.
         cuts: The sides that are cut off now.
         outages: For each host, how many faults keep the store from it.
         violations: The kind and the text of each.
@@ -105,9 +61,11 @@ class RosterWorld:
         self.rng, self.store = sim.generator("schedule"), sim.store(STORE)
         self.members, self.strays, self.busy = set(), set(), set()
         self.joining, self.cuts, self.outages = set(), [], Counter()
+        self.kinds, self.paused, self.metrics = {}, set(), Metrics()
         self.violations, self.story = [], []
         self.kept = KeptTasks(self.tell, self.violations)
         self.job = job_class(self.kept, hooks_remind=schedule.hooks_remind)
+        self.kept.holds_callers = schedule.is_calm
         self._new_hosts, self._expected = iter(NEW_HOSTS), {}
 
     def tell(self, text):
@@ -119,10 +77,12 @@ class RosterWorld:
         async with trio.open_nursery() as nursery:
             for fault in self.schedule.faults:
                 nursery.start_soon(self._play, fault)
+                nursery.start_soon(self._add_newcomers, fault)
             nursery.start_soon(self._call_healthy_hosts)
-        if not self.sim.nodes:
-            await self._start("last")
+        if missing := self.kinds["a"].difference(*map(self.kinds.get, self.sim.nodes)):
+            await self._start(next(self._new_hosts), missing)
         self.tell(f"the faults are over; {sorted(self.sim.nodes)} run")
+        await self._check_settling()
         await trio.sleep_until(due)
         if await self._expect("progress", self._unfinished_work):
             await self._check_effects()
@@ -133,10 +93,16 @@ class RosterWorld:
         rng, has_seeds = self.rng, self.rng.random() < 0.5
         self.sim.network.everywhere(delay=rng.choice((0.001, 0.02)), spread=0.002)
         self.store.latency(rng.choice((0.001, 0.02)), spread=0.002)
-        for name in HOSTS[: self.schedule.hosts]:
-            node = await self._start(name, seeds=[at("a")] * has_seeds)
-            if name != "a":
-                await node.meet(at("a"))
+        first, *others = HOSTS[: self.schedule.hosts]
+        # A container's workers listen on loopback by default, so no later one can dial them.
+        is_hidden = self.schedule.faults[0].what == "replace" and not others
+        kinds = {"job", "report"} if self.schedule.mixes_kinds else {"job"}
+        await self._start(
+            first, kinds, **{"advertise": "127.0.0.1"} if is_hidden else {}
+        )
+        for name in others:
+            node = await self._start(name, seeds=[at(first)] * has_seeds)
+            await node.meet(at(first))
         await eventually(lambda: not self._hosts_apart())
         await trio.sleep(2)
         self.joining, self.kept.healthy = set(), set(self.members)
@@ -159,6 +125,9 @@ class RosterWorld:
             self._expected[key] = sorted(work)
             await node.entity(self.job, key).call(self.job.begin, work)
             self.tell(f"key {key}: { ({w: round(s, 1) for w, s in work.items()}) }")
+        for key in range(4 * self.schedule.mixes_kinds):
+            until = trio.current_time() + seconds * rng.uniform(0.7, 1)
+            await node.entity(Report, key).call(Report.begin, until)
         return trio.current_time() + seconds
 
     # The faults.
@@ -169,6 +138,23 @@ class RosterWorld:
         if free:
             self.rng.shuffle(free)
             await getattr(self, f"_{fault.what}")(free, fault.seconds)
+
+    async def _add_newcomers(self, fault):
+        """Start hosts together, as the workers of a container or in a scale-up."""
+
+        async def add(name):
+            await trio.sleep(self.rng.uniform(0, 0.2))
+            await self._start(name, actors=actors)
+            if self.schedule.is_calm or self.schedule.has_callers:
+                for _ in range(4):
+                    await trio.sleep(self.rng.uniform(0, 0.6))
+                    await self._call(name, is_far=True)
+
+        actors = {"model": partial(Model, fault.init)} if fault.init else {}
+        await trio.sleep(fault.begins + 0.05)
+        async with trio.open_nursery() as nursery:
+            for _ in range(fault.newcomers):
+                nursery.start_soon(add, next(self._new_hosts))
 
     async def _unplug(self, hosts, seconds):
         """Take a host's whole network. The store and the members return in either order."""
@@ -199,6 +185,27 @@ class RosterWorld:
         with self._cut(side):
             await self._last(seconds, side)
 
+    async def _firewall(self, hosts, seconds):
+        """Part some running hosts from the others, for good."""
+        side = hosts[: self.rng.randint(1, max(1, len(hosts) // 2))]
+        self._begin_cut(side)
+        await self._last(seconds, side)
+
+    async def _behind_firewall(self, _hosts, seconds):
+        """Start hosts that reach the store and each other, but never the other hosts."""
+        side = [next(self._new_hosts) for _ in range(self.rng.randint(1, 3))]
+        self._begin_cut(side)
+        async with trio.open_nursery() as nursery:
+            for name in side:
+                nursery.start_soon(partial(self._start, name, is_member=False))
+        await self._last(seconds, side)
+
+    async def _loopback(self, _hosts, seconds):
+        """Start a host that listens only on loopback, on a machine of its own."""
+        self.strays.add(name := next(self._new_hosts))
+        await self._start(name, is_member=False, advertise="127.0.0.1")
+        await self._last(seconds, [name])
+
     async def _outage(self, hosts, seconds):
         is_total = self.rng.random() < 0.4
         with self._store_down([*HOSTS, *NEW_HOSTS] if is_total else hosts[:1]):
@@ -207,13 +214,17 @@ class RosterWorld:
     async def _no_seeds(self, _hosts, _seconds):
         await self._start(next(self._new_hosts))
 
+    async def _scale_up(self, _hosts, _seconds):
+        """Do nothing, so that the fault's newcomers start beside healthy hosts."""
+
     async def _bad_seed(self, _hosts, _seconds):
         await self._start(next(self._new_hosts), seeds=[at("nowhere")])
 
     async def _stray(self, hosts, seconds):
         """Start a host with a wrong cookie. It runs on while the work has to end."""
         name, seeds = next(self._new_hosts), [at(hosts[0])] * self.rng.randint(0, 1)
-        await self._start(name, seeds=seeds, cookie=f"a typo of {name}")
+        self.strays.add(name)
+        await self._start(name, is_member=False, seeds=seeds, cookie=f"{name}'s typo")
         await self._last(seconds, [name])
 
     async def _freeze(self, hosts, seconds):
@@ -221,6 +232,17 @@ class RosterWorld:
             self.sim.pause(hosts[0])
             await trio.sleep(seconds)
             self.sim.resume(hosts[0])
+            self._note_return(hosts[:1])
+
+    async def _pause(self, hosts, _seconds):
+        """Freeze a host for less than `dead_after`. A stricter check lets it keep its tasks."""
+        self.paused.add(hosts[0])
+        self.kept.has_paused.add(hosts[0])
+        with self._taken(hosts[0], "pauses"):
+            self.sim.pause(hosts[0])
+            await trio.sleep(self.rng.uniform(2, 2.5))
+            self.sim.resume(hosts[0])
+        self.paused.remove(hosts[0])
 
     async def _kill(self, hosts, seconds, *, may_return=True):
         silent = self.rng.random() < 0.6
@@ -242,12 +264,25 @@ class RosterWorld:
             if name in self.sim.nodes and name not in self.busy:
                 await self._kill([name], 0, may_return=False)
 
+    async def _replace(self, hosts, _seconds):
+        """Kill the container of all hosts. The fault's newcomers are its successor."""
+        for name in hosts:
+            with self._taken(name, "loses its power"):
+                await self.sim.crash(name, silent=True)
+                self.members.remove(name)
+
     # Their parts.
 
-    async def _start(self, name, **options):
-        self.tell(f"{name} starts with {options}")
-        (self.strays if "cookie" in options else self.members).add(name)
-        options |= {"entities": [self.job], "store": STORE, "rfactor": 16}
+    async def _start(self, name, kinds=None, *, is_member=True, **options):
+        choices = [{"job"}, {"job", "report"}, {"job", "report"}, {"report"}]
+        drawn = self.rng.choice(choices) if self.schedule.mixes_kinds else {"job"}
+        kinds = self.kinds[name] = kinds or drawn
+        self.tell(f"{name} starts with {sorted(kinds)} and {options}")
+        if is_member and "job" in kinds:
+            self.members.add(name)
+        entities = [self.job if kind == "job" else Report for kind in sorted(kinds)]
+        options |= {"entities": entities, "middleware": [self.metrics]}
+        options |= {"store": STORE, "rfactor": 16}
         start = partial(self.sim.start, name, disk=self.rng.random() < 0.5, **options)
         return await self._begin(name, start)
 
@@ -277,12 +312,15 @@ class RosterWorld:
 
     @contextmanager
     def _cut(self, side):
-        self.tell(f"{side} are cut off")
-        self.cuts.append(side)
-        self._part()
+        self._begin_cut(side)
         yield
         self.tell(f"{side} have the network again")
         self.cuts.remove(side)
+        self._part()
+
+    def _begin_cut(self, side):
+        self.tell(f"{side} are cut off")
+        self.cuts.append(side)
         self._part()
 
     def _part(self):
@@ -296,6 +334,9 @@ class RosterWorld:
             for other in (*HOSTS, *NEW_HOSTS)
             if all((other in cut) == (name in cut) for cut in self.cuts)
         )
+
+    def _group_of(self, name):
+        return (name,) if name in self.strays else (*self._side(name), "and no strays")
 
     @contextmanager
     def _store_down(self, names):
@@ -311,6 +352,14 @@ class RosterWorld:
         for name in names:
             if not self.outages[name]:
                 self.store.up(name)
+        self._note_return(names)
+
+    def _note_return(self, names):
+        """Note which hosts may have taken these for dead, without ever having met them."""
+        for name in self.sim.nodes.keys() & names:
+            ring = {member.id for member in self.sim.nodes[name].members.all()}
+            if strangers := self.sim.nodes.keys() - ring:
+                self.kept.rivals |= ring | strangers
 
     def _note_health(self):
         """Take out of the healthy hosts those that miss the store or a majority now.
@@ -318,18 +367,18 @@ class RosterWorld:
         The promise counts working hosts. So a host that is still joining counts on no side.
         """
         running = self.members.intersection(self.sim.nodes)
-        self.joining -= {name for name in running if running <= self._seen_by(name)}
-        awake, voters = running - self.busy, self.members - self.joining
+        seen = {name: settling.seen_by(self.sim.nodes[name]) for name in running}
+        self.joining -= {name for name in running if running <= seen[name]}
+        awake, voters = running - (self.busy - self.paused), self.members - self.joining
         self.kept.healthy &= {
             name
             for name in awake
             if not self.outages[name]
-            and 2 * len(voters.intersection(awake, self._side(name))) > len(voters)
+            and (
+                2 * len(voters.intersection(awake, self._side(name))) > len(voters)
+                or self.schedule.is_calm
+            )
         }
-
-    def _seen_by(self, name):
-        members = self.sim.nodes[name].members.all()
-        return {member.id for member in members if member.state == "alive"}
 
     # Callers.
 
@@ -352,7 +401,8 @@ class RosterWorld:
                 await self._call(name, is_far=False)
 
     async def _call(self, name, *, is_far):
-        if name not in self.sim.nodes or name in self.busy:
+        is_up = name in self.sim.nodes and name not in self.busy
+        if not is_up or "job" not in self.kinds[name]:
             return
         node, key = self.sim.nodes[name], self.rng.randrange(KEYS)
         self.tell(f"a caller on {name} uses key {key}")
@@ -379,14 +429,21 @@ class RosterWorld:
         return left and f"this work does not end: {left}"
 
     def _hosts_apart(self):
-        running = sorted(self.members.intersection(self.sim.nodes))
-        seen = {name: sorted(self._seen_by(name)) for name in running}
-        is_whole = all(alive == running for alive in seen.values())
-        return not is_whole and f"the hosts see {seen}"
+        return settling.hosts_apart(self.sim.nodes, self.kinds, self._group_of)
+
+    async def _check_settling(self):
+        def complaint():
+            known = nodes, self.kinds, self._group_of, self.store, self.metrics
+            return self._hosts_apart() or settling.silent_rivals(*known)
+
+        nodes = self.sim.nodes
+        hidden = max(len(nodes.keys() - {*self._side(name)}) for name in nodes)
+        if text := await settling.complaint_after_faults(complaint, hidden):
+            self.violations.append(Violation("settle", text))
 
     async def _check_effects(self):
         self.kept.healthy.clear()
-        node = self.sim.nodes[min(self.sim.nodes)]
+        node = self.sim.nodes[min(n for n in self.sim.nodes if "job" in self.kinds[n])]
         for key, expected in self._expected.items():
             ended = await insist(node.entity(self.job, key).call, self.job.look, False)
             if sorted(ended) != expected:
@@ -394,8 +451,11 @@ class RosterWorld:
                 self.violations.append(Violation("once", text))
 
     async def _check_idleness(self):
-        for name in sorted(self.strays):
-            await self.sim.stop(name)
+        """Stop all groups but one, whose hosts must then write nothing."""
+        first, *others = sorted(self.sim.nodes)
+        for name in others:
+            if self._group_of(name) != self._group_of(first):
+                await self.sim.stop(name)
         query, before = "select key, version from ck_state where kind = '_host'", None
         for _ in range(int(SETTLED + OVERTIME) // 3):
             if before == (before := self.store.execute(query)):

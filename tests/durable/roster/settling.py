@@ -1,0 +1,76 @@
+"""The judge of `hosts-settle`: what must hold among the hosts once the faults are over."""
+
+from __future__ import annotations
+
+import json
+from itertools import permutations
+
+import trio
+
+from tests.operation.metrics.samples import samples
+
+WITHIN = 30.0
+"""The seconds of the promise."""
+
+HIDDEN_HOSTS, SECONDS_FOR_EACH_MORE = 4, 5.0
+"""`WITHIN` covers this many hosts behind a firewall. Each further one adds to it."""
+
+STEADY = 10
+"""For this many seconds more it must go on holding, since an alert needs a steady metric."""
+
+
+def seen_by(node):
+    return {member.id for member in node.members.all() if member.state == "alive"}
+
+
+def working(store):
+    """Return the kinds on which each host works, by the rows in the store."""
+    query = "select value from ck_state where kind = '_host' and key > ''"
+    rows = [json.loads(value) for (value,) in store.execute(query)]
+    return {row["address"].partition("@")[0]: row["works"] for row in rows}
+
+
+def hosts_apart(nodes, kinds, group_of):
+    """Return a complaint if two hosts of one group share a kind, and one misses the other."""
+    seen = {name: seen_by(node) for name, node in nodes.items()}
+    return "; ".join(
+        f"{one} does not see {other}"
+        for one, other in permutations(sorted(nodes), 2)
+        if group_of(one) == group_of(other)
+        and kinds[one] & kinds[other]
+        and other not in seen[one]
+    )
+
+
+def silent_rivals(nodes, kinds, group_of, store, metrics):
+    """Return a complaint unless one group works on each kind, or each working group alerts."""
+    works = working(store)
+    for kind in sorted(set().union(*(kinds[name] for name in nodes))):
+        workers = [name for name in sorted(nodes) if kind in works.get(name, ())]
+        if not workers:
+            return f"no host works on {kind}"
+        groups = {*map(group_of, workers)}
+        if len(groups) > 1 and not groups <= {*map(group_of, _alerting(metrics))}:
+            return f"{workers} work on {kind}, but only {_alerting(metrics)} alert"
+    return ""
+
+
+def _alerting(metrics):
+    return {
+        sample.labels["node"]
+        for sample in samples(metrics)
+        if sample.name == "clusterkit_host_waits"
+        and sample.value
+        and sample.labels["cause"] == "both_work"
+    }
+
+
+async def complaint_after_faults(complaint, hidden_hosts):
+    """Wait for the time of the promise; return the first complaint after it, if there is one."""
+    more = max(0, hidden_hosts - HIDDEN_HOSTS) * SECONDS_FOR_EACH_MORE
+    await trio.sleep(WITHIN + more)
+    for _ in range(STEADY):
+        if text := complaint():
+            return text
+        await trio.sleep(1)
+    return ""
