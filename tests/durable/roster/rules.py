@@ -32,7 +32,8 @@ class RosterRule(Rule):
     def play(self, seed):
         options = {"hosts": 3} | self.options
         hosts = options.pop("hosts")
-        faults = tuple(Fault(what, 1, 15, **options) for what in self.faults.split())
+        names = enumerate(self.faults.split())
+        faults = tuple(Fault(what, 1 + 3 * n, 15, **options) for n, what in names)
         violations, _, story = play(Schedule(seed, hosts, faults))
         return violations, story
 
@@ -55,9 +56,9 @@ def answer_no_new_host(others, note_read, *args, **options):
         others.owes_answer = False
 
 
-@around(HostView, "to_meet")
-def dial_only_workers(view, to_meet):
-    return {key: other for key, other in to_meet(view).items() if other.row.works}
+@around(HostView, "wish")
+def ask_for_no_rival(view, wish):
+    return wish(view)._replace(asks=False) if view.rivals() else wish(view)
 
 
 @around(OtherHosts, "note_write")
@@ -95,19 +96,19 @@ RULES = {
         always_ask, "idle", "no_seeds"
     ),
     "a working host asks while it has a rival": RosterRule(
-        returns(HostView, "rivals", {}),
-        "settle",
-        "freeze",
-        options={"hosts": 1, "newcomers": 1},
+        ask_for_no_rival, "settle", "loopback freeze", options={"hosts": 1}
     ),
     "rivals that cannot meet raise the alert": RosterRule(
-        around(HostView, "_lasting_rivals")(lambda *_: iter(())),
+        returns(HostView, "_lasting_rivals", iter(())),
         "settle",
         "loopback freeze",
         options={"hosts": 1},
     ),
     "waiting hosts dial each other": RosterRule(
-        dial_only_workers, "callers", "replace", options={"hosts": 1, "newcomers": 4}
+        returns(HostView, "_companions", {}),
+        "callers",
+        "replace",
+        options={"hosts": 1, "newcomers": 4},
     ),
     "answers to other hosts do not count against a silent row": RosterRule(
         count_each_answer, "pause", "pause", options={"hosts": 1, "newcomers": 3}
