@@ -1,15 +1,22 @@
 """No statement reads rows that it has no business with, in tables of 200,000 rows.
 
-That holds before the first ANALYZE of PostgreSQL, too, and no statement depends on the
-server's formats. A new statement fails this test until `plans_workload` runs it.
+That holds before the first ANALYZE of PostgreSQL, too, and for a batch of posts in a table
+that was empty at its last one. No statement depends on the server's formats. A new statement
+fails this test until `plans_workload` runs it.
 """
 
+import json
 import re
+from contextlib import suppress
 
+import msgpack
 import pytest
+import trio
 
+from clusterkit import DurableEntity, call, create_cluster
 from clusterkit.store.migrations import QUEUES
-from clusterkit.store.schema import ADDITIONS, prepare_addition
+from clusterkit.store.schema import ADDITIONS, SQL_ID_INDEX, prepare_addition
+from tests.durable.posts.backlogs import until_gone
 from tests.operation.cli.conftest import cli, home, start_node  # noqa: F401
 from tests.store import plans
 from tests.store.nodes import node_with, together
@@ -17,6 +24,7 @@ from tests.store.plans_rows import fill
 from tests.store.plans_workload import hurry, play
 from tests.store.postgres import Postgres
 from tests.store.presets import FORMATS, preset
+from tests.waiting import eventually
 
 MAY_SCAN = {
     r"^create index": "A build reads its table, once.",
@@ -109,6 +117,44 @@ async def test_no_statement_needs_statistics(
     scans = plans.scans_in_postgres(explained)
     if faults := [f"{scans[text]}: {text}" for text in unexcused(scans, MAY_SCAN)]:
         pytest.fail("\n\n".join(faults), pytrace=False)
+
+
+@pytest.mark.timeout(300)
+async def test_a_batch_of_posts_into_an_empty_table_is_read_in_pages(postgres):
+    class Mail(DurableEntity[None], kind="mail"):
+        @call
+        def send(self) -> None:
+            pass
+
+    def insert(count):
+        data = msgpack.packb(["send", "client", "sql", {}, [], {}]).hex()
+        server.execute(f"""insert into ck_post (kind, key, due, sender, posted, tries, data)
+            select 'mail', gen_random_uuid(), 0, 'sql', 0, 0, '\\x{data}'
+            from generate_series(1, {count})""")
+
+    def host():
+        options = {"entities": [Mail], "store": server.url()}
+        return create_cluster("host", port=0, cookie="test", **options)
+
+    def pages_of_receivers():
+        with suppress(json.JSONDecodeError):  # the server is still writing a plan
+            found = plans.plans_in((server.folder / "log").read_text())
+            return [one for one in found if "recursive receivers" in one["Query Text"]]
+
+    with Postgres(postgres.programs) as server:
+        server.set("autovacuum", "off")
+        async with host() as node:
+            insert(5)
+            while not await node.store.database().transact(SQL_ID_INDEX.is_valid):
+                await trio.sleep(0.05)
+            await until_gone(node, "ck_post")
+        server.execute("vacuum analyze ck_post")
+        explain_all(server)
+        insert(20_000)
+        async with host():
+            pages = await eventually(pages_of_receivers)
+
+    assert plans.scans_in_postgres(pages) == {}
 
 
 @pytest.mark.timeout(300)
