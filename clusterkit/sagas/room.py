@@ -72,7 +72,8 @@ expires. An entity that misses its offer asks again."""
 _REMEDIES: Final = {
     "max_tasks": "add hosts, or raise max_tasks",
     "max_entities": "add hosts, give the steps a Limit, or raise max_entities",
-    "deaths": "hosts have died with these tasks; if memory ran out, lower max_tasks",
+    "deaths": "hosts have died with these tasks; if memory ran out, lower max_entities "
+    "or max_tasks",
     "quarantine": "hosts have died with these tasks, so they begin a few at a time",
 }
 

@@ -10,7 +10,7 @@ from fastapi import Body, Depends, FastAPI, Query
 from fastapi.responses import FileResponse
 from pool import pool
 
-from clusterkit import ActorRef
+from clusterkit import ActorRef, Config
 from clusterkit.aio import web
 
 
@@ -19,7 +19,11 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
     async with model_client() as model:
         documents = partial(Document, model)
         async with web.lifespan(
-            "batches", port=0, entities=[Batch, documents], store="batches.db"
+            "batches",
+            port=0,
+            entities=[Batch, documents],
+            store="batches.db",
+            config=Config(max_entities=2500),  # bounds the memory of a large batch
         )(app) as state:
             yield state
     pool().shutdown()
