@@ -242,7 +242,8 @@ def _entities(result: CommandResult) -> str:
 def wait_text(wait: Mapping[str, Any]) -> str:
     """Return whom a host waits for, and why. The reason is last, since `top` cuts lines."""
     peer = wait["peer"] or "the store"
-    return f"{wait['host']} waits for {peer} ({wait['cause']}): {wait['reason']}"
+    verb = "has not met" if wait["cause"] == "both_work" else "waits for"
+    return f"{wait['host']} {verb} {peer} ({wait['cause']}): {wait['reason']}"
 
 
 def _cookies(result: CommandResult) -> str:

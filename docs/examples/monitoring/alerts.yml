@@ -113,7 +113,7 @@ groups:
         for: 4m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} waits for {{ or $labels.peer \"the store\" }} ({{ $labels.cause }}); see cluster-cli entities."
+          summary: "{{ $labels.node }} {{ if eq $labels.cause \"both_work\" }}has not met{{ else }}waits for{{ end }} {{ or $labels.peer \"the store\" }} ({{ $labels.cause }}); see cluster-cli entities."
       - alert: ClusterkitPostSetAside
         expr: clusterkit_posts_set_aside > 0
         labels: {severity: critical}

@@ -30,22 +30,24 @@ class KeptTasks:
     - A caller on the other side has used the piece's entity.
     - The entity has a post, a reminder or a parked saga, and has started on a host of the
       other side after that host has had a caller.
-    - The entity has started on one of the `rivals`.
+    - A host was taken for dead, and has returned to hosts that it has never met. The entity
+      has started on one of the two sides, before they have met.
+
+    Args:
+        has_rival: Returns whether a host is on such a side now.
 
     Attributes:
         healthy: The hosts that have reached the store and a majority since they started.
         has_stored_work: The keys with a post, a reminder or a parked saga.
-        rivals: The hosts on both sides, when a host has returned to hosts that it has never
-            met. They may have taken it for dead.
         has_paused: The hosts that have been frozen briefly. No promise covers them.
         holds_callers: Whether new hosts must hold their callers until they have met. No
             promise says so, but they do if nothing else happens.
         kind: That of its violations.
     """
 
-    def __init__(self, tell, violations):
+    def __init__(self, tell, violations, has_rival):
         self.healthy, self.has_stored_work, self.counts = set(), set(), Counter()
-        self.rivals, self.has_paused, self.holds_callers = set(), set(), False
+        self.has_paused, self.holds_callers, self._has_rival = set(), False, has_rival
         self.kind = "kept"
         self._tell, self._violations = tell, violations
         self._began_on = {}  # by key and piece
@@ -65,7 +67,8 @@ class KeptTasks:
     def note_entity(self, host, key):
         self._tell(f"  {host} loads key {key}")
         self._visits[key].append(host)
-        if host in self._called_hosts and key in self.has_stored_work:
+        is_called = host in self._called_hosts and key in self.has_stored_work
+        if is_called or self._has_rival(host):
             self._excused.add(key)
 
     def note_start(self, host, key, piece):
@@ -80,7 +83,7 @@ class KeptTasks:
         if self.kind == "blackout" and {*self._visits[key]} == {host}:
             return  # a commit has failed in the outage, which restarts its entity
         kind = "pause" if host in self.has_paused else self.kind
-        if key in self._excused or self.rivals & {*self._visits[key]} - {host}:
+        if key in self._excused:
             if not self.holds_callers:
                 self.counts["excused"] += 1
                 return

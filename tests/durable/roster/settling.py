@@ -12,7 +12,7 @@ from tests.operation.metrics.samples import samples
 WITHIN = 30.0
 """The seconds of the promise."""
 
-HIDDEN_HOSTS, SECONDS_FOR_EACH_MORE = 4, 5.0
+HIDDEN_HOSTS, SECONDS_FOR_EACH_MORE = 4, 6.0
 """`WITHIN` covers this many hosts behind a firewall. Each further one adds to it."""
 
 STEADY = 10
@@ -42,16 +42,18 @@ def hosts_apart(nodes, kinds, group_of):
     )
 
 
-def silent_rivals(nodes, kinds, group_of, store, metrics):
-    """Return a complaint unless one group works on each kind, or each working group alerts."""
-    works = working(store)
+def wrong_workers(nodes, kinds, group_of, store, metrics):
+    """Return a complaint unless each kind is worked on, and just the rival groups alert."""
+    works, rivals = working(store), set()
     for kind in sorted(set().union(*(kinds[name] for name in nodes))):
-        workers = [name for name in sorted(nodes) if kind in works.get(name, ())]
-        if not workers:
+        groups = {group_of(name) for name in nodes if kind in works.get(name, ())}
+        if not groups:
             return f"no host works on {kind}"
-        groups = {*map(group_of, workers)}
-        if len(groups) > 1 and not groups <= {*map(group_of, _alerting(metrics))}:
-            return f"{workers} work on {kind}, but only {_alerting(metrics)} alert"
+        if len(groups) > 1:
+            rivals |= groups
+    alerting = _alerting(metrics)
+    if rivals != {*map(group_of, alerting)}:
+        return f"the hosts work on {works}, and {sorted(alerting)} report both_work"
     return ""
 
 

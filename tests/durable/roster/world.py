@@ -51,6 +51,7 @@ class RosterWorld:
         kinds: The kinds that each host runs.
         busy: The hosts that a fault has frozen, or is ending or starting.
         paused: Those of them that are frozen so briefly that they stay healthy.
+        returns: Each host that was taken for dead, with the working hosts that it had not met.
         cuts: The sides that are cut off now.
         outages: For each host, how many faults keep the store from it.
         violations: The kind and the text of each.
@@ -62,8 +63,8 @@ class RosterWorld:
         self.members, self.strays, self.busy = set(), set(), set()
         self.joining, self.cuts, self.outages = set(), [], Counter()
         self.kinds, self.paused, self.metrics = {}, set(), Metrics()
-        self.violations, self.story = [], []
-        self.kept = KeptTasks(self.tell, self.violations)
+        self.violations, self.story, self.returns = [], [], []
+        self.kept = KeptTasks(self.tell, self.violations, self._has_rival)
         self.job = job_class(self.kept, hooks_remind=schedule.hooks_remind)
         self.kept.holds_callers = schedule.is_calm
         self._new_hosts, self._expected = iter(NEW_HOSTS), {}
@@ -355,11 +356,21 @@ class RosterWorld:
         self._note_return(names)
 
     def _note_return(self, names):
-        """Note which hosts may have taken these for dead, without ever having met them."""
-        for name in self.sim.nodes.keys() & names:
-            ring = {member.id for member in self.sim.nodes[name].members.all()}
-            if strangers := self.sim.nodes.keys() - ring:
-                self.kept.rivals |= ring | strangers
+        """Note each of these hosts that working hosts outside its ring have taken for dead."""
+        works = settling.working(self.store)
+        workers = {name for name in works if "job" in works[name]}
+        for name in sorted(self.sim.nodes.keys() & names - works.keys()):
+            if successors := workers - self._ring_of(name):
+                self.returns.append((name, successors))
+
+    def _has_rival(self, name):
+        """Return whether a host is on one side of a return, and has not met the other side."""
+        ring = self._ring_of(name)
+        return any((one in ring) != bool(others & ring) for one, others in self.returns)
+
+    def _ring_of(self, name):
+        node = self.sim.nodes.get(name)
+        return {member.id for member in node.members.all()} if node else set()
 
     def _note_health(self):
         """Take out of the healthy hosts those that miss the store or a majority now.
@@ -434,7 +445,7 @@ class RosterWorld:
     async def _check_settling(self):
         def complaint():
             known = nodes, self.kinds, self._group_of, self.store, self.metrics
-            return self._hosts_apart() or settling.silent_rivals(*known)
+            return self._hosts_apart() or settling.wrong_workers(*known)
 
         nodes = self.sim.nodes
         hidden = max(len(nodes.keys() - {*self._side(name)}) for name in nodes)
