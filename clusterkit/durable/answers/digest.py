@@ -24,7 +24,7 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from enum import Enum
 from functools import lru_cache, partial
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast as typed
 from uuid import UUID
 
 from clusterkit.errors import BadArguments, EncodeError, MessageTooLarge
@@ -40,7 +40,7 @@ from clusterkit.wire.values.stream_values import encode_value
 from clusterkit.wire.values.subclasses import as_base
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Mapping, Sequence
+    from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.wire.codec import Codec
@@ -100,6 +100,33 @@ def digests_of(
     what = _joined(b"l", (b"v", pack(header.event), b"v", pack(header.is_post)))
     digest = _hash(what + whole)
     return Digests(digest, digest if given == whole else _hash(what + given))
+
+
+def other_digests(
+    codec: Codec,
+    header: CallHeader,
+    handler: Handler | None,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+) -> Iterator[Digests]:
+    """Yield the digests that the first call may have stored, with or without `check_arguments`.
+
+    With that setting, a digest covers the arguments as they were written. So yield one for
+    each way to write them: with none by position, with one, and so on.
+    """
+    if (declared := getattr(handler, "unchecked", handler)) is None:
+        return
+    yield digests_of(codec, header, declared, args, kwargs)
+    passed = _bound(declared, args, kwargs)
+    names = {position: name for name, position in _parameters(declared)[0].items()}
+    first: list[Any] = []
+    while True:
+        rest = {names.get(k, k) if type(k) is int else k: v for k, v in passed.items()}
+        if all(type(name) is str for name in rest):
+            yield digests_of(codec, header, None, first, typed("dict[str, Any]", rest))
+        if len(first) not in passed:
+            return
+        first.append(passed.pop(len(first)))
 
 
 def _hash(form: bytes) -> bytes:
