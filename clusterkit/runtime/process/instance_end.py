@@ -14,6 +14,11 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.process import Process
 
 
+def method_of(function: Callable[..., object]) -> object:
+    """Return the bound method inside a wrapper or a `partial`, or else the innermost function."""
+    return class_of(unwrap(function, stop=ismethod))
+
+
 def on_instance_end(
     method: Callable[..., object], callback: Callable[[], object]
 ) -> Callable[[], object]:
@@ -30,7 +35,7 @@ def on_instance_end(
     Returns:
         A function that withdraws the callback.
     """
-    function = class_of(unwrap(method, stop=ismethod))
+    function = method_of(method)
     server = function.__self__ if ismethod(function) else function
     callbacks: dict[object, Callable[[], object]] = {}
     if isinstance(server, GenServer):
