@@ -27,7 +27,7 @@ from unittest.mock import patch
 
 import trio
 
-from clusterkit import Config, GenServer, aio, blocking, call, create_cluster, shortcuts
+from clusterkit import GenServer, aio, blocking, call, create_cluster, shortcuts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -38,7 +38,6 @@ WARM_UP = 100
 OPTIONS: dict[str, Any] = {
     "port": 0,
     "cookie": os.urandom(16).hex(),
-    "config": Config(busy_poll=False),  # polling spends CPU time on waiting
 }
 
 

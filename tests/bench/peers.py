@@ -115,7 +115,6 @@ PEERS = (
     without("seal"),
     without("resume"),
     without("lanes"),
-    without("poll"),
     Peer(
         "+tls",
         (Program("with_tls.py", ("client",), REMOTE, server=("server",)),),

@@ -10,7 +10,7 @@ from pathlib import Path
 from .smoke import measured
 
 FRONTS = Path(__file__).with_name("fronts.py")
-PEERS = "clusterkit,-seal,-resume,-lanes,-poll,+tls"
+PEERS = "clusterkit,-seal,-resume,-lanes,+tls"
 WORKLOADS = "W1,W2,W3,W4,W5,W6"
 
 

@@ -1,10 +1,10 @@
 """clusterkit with one of its parts switched off, to see what that part costs.
 
-    without.py seal|resume|lanes|poll server
-    without.py seal|resume|lanes|poll client PORT ONLY
+    without.py seal|resume|lanes server
+    without.py seal|resume|lanes client PORT ONLY
 
-The parts are cut out here, in the processes of the benchmark alone. Only polling
-has a switch in the product; it is not safe to do without the others.
+The parts are cut out here, in the processes of the benchmark alone. The product has no
+switch for them, because it is not safe to do without them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 
 import workloads
 
-from clusterkit.net import kernel
 from clusterkit.runtime.receive import open_calls as inbound_calls
 from clusterkit.runtime.send import outbound
 from clusterkit.wire import bulk, outbox, session
@@ -54,16 +53,10 @@ def no_lanes() -> None:
     session.FRAME_LIMIT = UNBOUNDED  # type: ignore[misc]
 
 
-def no_poll() -> None:
-    """Sleep whenever there is nothing to do, as with `Config(busy_poll=False)`."""
-    kernel.BusyPoll = lambda _: None  # type: ignore[attr-defined, assignment, misc]
-
-
 PARTS: dict[str, Callable[[], None]] = {
     "seal": no_seal,
     "resume": no_resume,
     "lanes": no_lanes,
-    "poll": no_poll,
 }
 
 
