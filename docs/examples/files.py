@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
+from uuid import uuid4
 
 import trio
 
@@ -43,7 +44,7 @@ class Files(GenServer):
     @stream
     async def write(self, incoming: Stream, name: str) -> int:
         """Write a file; it gets its name when it is complete."""
-        part = self.folder / f"{name}.part"
+        part = self.folder / f"{name}.{uuid4().hex}.part"  # two writes may overlap
         try:
             async with await trio.open_file(part, "wb") as file:
                 async for piece in incoming:

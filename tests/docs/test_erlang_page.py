@@ -1,0 +1,123 @@
+"""What "Differences from Erlang" advises for a port does work."""
+
+from contextlib import suppress
+
+import pytest
+import trio
+
+from clusterkit import GenServer, Rejected, Supervisor, call, cast
+from clusterkit.errors import ActorDown, ClusterError, ConfigError, RemoteFault
+from clusterkit.testing import simulated
+
+once = simulated(seeds=[0])
+
+
+class Pool(GenServer):
+    def init(self):
+        self.put, self.free = trio.open_memory_channel(1)
+        self.waits = {}
+
+    @call(concurrent=True)
+    async def take(self):
+        monitor = self.monitor_node(self.caller.node)
+        with self.waits.setdefault(monitor, trio.CancelScope()):
+            async for worker in self.free:
+                return worker
+        raise Rejected("closed")
+
+    def handle_info(self, down):
+        self.waits.pop(down.monitor).cancel()
+
+    @call
+    def give_last(self):
+        self.put.send_nowait("worker")
+        self.put.close()
+
+
+@once
+async def test_a_concurrent_handler_refuses_and_forgets_callers_that_have_gone(sim):
+    async def take(node, seconds):
+        with suppress(ClusterError):
+            await node.ref(Pool, "pool", at="a").within(seconds).call(Pool.take)
+
+    a = await sim.start("a", actors={"pool": Pool})
+    b, c = [await sim.start(name, seeds=[a.address]) for name in "bc"]
+    await trio.sleep(5)
+    async with trio.open_nursery() as nursery:
+        await take(b, 1)
+        nursery.start_soon(take, c, 600)
+        await trio.sleep(1)
+        await sim.crash("c")
+        await trio.sleep(30)
+    await a.call("pool", "give_last")
+    assert await b.call("pool@a", "take") == "worker"
+    with pytest.raises(Rejected, match="closed"):
+        await b.call("pool@a", "take")
+
+
+@once
+async def test_each_actor_of_a_node_joins_a_channel_of_its_own(sim):
+    class Guest(GenServer):
+        def __init__(self, channel):
+            self.channel = channel
+
+        def init(self):
+            self.node.channels.join(self.channel, self.pass_on)
+
+        async def pass_on(self, message):
+            await self.ref.cast(Guest.hear)
+
+        @cast
+        def hear(self):
+            heard.append(self.name)
+
+    heard, node = [], await sim.start("a")
+    for name in "ann", "bob":
+        await node.start(name, Guest, f"room.lobby.{name}")
+    with pytest.raises(ConfigError, match="joined already"):
+        await node.start("eve", Guest, "room.lobby.ann")
+    await node.channels.send("room.lobby.*", "hello")
+    await trio.sleep(1)
+    assert sorted(heard) == ["ann", "bob"]
+
+
+class Cart(GenServer):
+    def __init__(self, items):
+        self.items = items
+
+    @call
+    def add(self, item):
+        self.items.append(item)
+        return [item.upper() for item in self.items]
+
+
+@pytest.mark.parametrize("strategy", ["one_for_all", "rest_for_one"])
+@once
+async def test_a_call_fails_while_its_actor_waits_for_a_sibling_to_stop(sim, strategy):
+    class Slow(GenServer):
+        async def terminate(self, reason):
+            await trio.sleep(1)
+
+    class Shop(Supervisor):
+        async def init(self):
+            await self.start_child("cart", lambda: Cart([]))
+            await self.start_child("slow", Slow)
+
+    Shop.strategy = strategy
+    node = await sim.start("a", actors={"shop": Shop})
+    with pytest.raises(RemoteFault):
+        await node.call("cart", "add", None)
+    with pytest.raises(ActorDown):
+        await node.call("cart", "add", "tea")
+    await trio.sleep(2)
+    assert await node.call("cart", "add", "tea") == ["TEA"]
+
+
+@once
+async def test_a_restart_gets_the_same_argument_objects(sim):
+    node = await sim.start("a")
+    cart = await node.start("cart", Cart, items := [])
+    for item in None, "tea":
+        with pytest.raises(RemoteFault):
+            await cart.call(Cart.add, item)
+    assert items == [None, "tea"]
