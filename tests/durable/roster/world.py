@@ -366,6 +366,7 @@ class RosterWorld:
     def _has_rival(self, name):
         """Return whether a host is on one side of a return, and has not met the other side."""
         ring = self._ring_of(name)
+        self.returns = [r for r in self.returns if not r[1] & self._ring_of(r[0])]
         return any((one in ring) != bool(others & ring) for one, others in self.returns)
 
     def _ring_of(self, name):
