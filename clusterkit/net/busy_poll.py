@@ -1,6 +1,6 @@
 """Busy polling: keeps the event loop awake while reads follow each other closely.
 
-To sleep and be woken can take longer than a whole call, above all on a virtual machine.
+To sleep and be woken adds to the time of each call, above all on a virtual machine.
 While a task is ready to run, trio polls its sockets instead of sleeping. `BusyPoll` runs
 such a task. It reads nothing itself, and other tasks run in each pass of the loop.
 

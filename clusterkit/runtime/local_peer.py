@@ -20,7 +20,8 @@ class LocalPeer:
     """This node itself, in the place of a peer.
 
     It has the attributes and methods of `Peer` that mailboxes, actors and monitors use,
-    so that they can treat local and remote messages alike.
+    so that they can treat local and remote messages alike. `Monitors` also uses one as the
+    stand-in for a node that is not known yet, under that node's name.
 
     Attributes:
         name: This node's name.

@@ -8,6 +8,7 @@ import trio
 from clusterkit import GenServer, Rejected, Supervisor, call, cast
 from clusterkit.errors import ActorDown, ClusterError, ConfigError, RemoteFault
 from clusterkit.testing import simulated
+from tests.core.clients.counters import client_of
 
 once = simulated(seeds=[0])
 
@@ -19,14 +20,21 @@ class Pool(GenServer):
 
     @call(concurrent=True)
     async def take(self):
-        monitor = self.monitor_node(self.caller.node)
-        with self.waits.setdefault(monitor, trio.CancelScope()):
-            async for worker in self.free:
-                return worker
+        peer, scope = self.caller.node, trio.CancelScope()
+        monitor = self.monitor_node(peer) if peer in self.node.ring else 0
+        self.waits[monitor] = scope
+        try:
+            with scope:
+                async for worker in self.free:
+                    return worker
+        finally:
+            self.waits.pop(monitor, None)
+            self.demonitor(monitor)
         raise Rejected("closed")
 
     def handle_info(self, down):
-        self.waits.pop(down.monitor).cancel()
+        if scope := self.waits.get(down.monitor):
+            scope.cancel()
 
     @call
     def give_last(self):
@@ -53,6 +61,26 @@ async def test_a_concurrent_handler_refuses_and_forgets_callers_that_have_gone(s
     assert await b.call("pool@a", "take") == "worker"
     with pytest.raises(Rejected, match="closed"):
         await b.call("pool@a", "take")
+
+
+@once
+async def test_a_client_may_wait_in_the_pool_until_it_is_cut_off(sim):
+    async def take(client):
+        with suppress(ClusterError):
+            got.append(
+                await client.ref(Pool, "pool", at="a").within(600).call(Pool.take)
+            )
+
+    got, a = [], await sim.start("a", actors={"pool": Pool})
+    async with client_of(sim, "a", "lost") as lost, client_of(sim, "a") as patient:
+        async with trio.open_nursery() as nursery:
+            for client in lost, patient:
+                nursery.start_soon(take, client)
+                await trio.sleep(1)
+            sim.partition(["lost"])
+            await trio.sleep(60)
+            await a.call("pool", "give_last")
+    assert got == ["worker"]
 
 
 @once

@@ -1,7 +1,6 @@
 """Hooks that run after each change of the ring, one change after another.
 
-In a hook an application moves its data to the new owners of keys. While a hook runs,
-further commands that change the ring wait, unless they are forced.
+While a hook runs, further commands that change the ring wait, unless they are forced.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from enum import Enum
 from functools import lru_cache, partial
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast as typed
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from clusterkit.errors import BadArguments, EncodeError, MessageTooLarge
@@ -111,22 +111,28 @@ def other_digests(
 ) -> Iterator[Digests]:
     """Yield the digests that the first call may have stored, with or without `check_arguments`.
 
-    With that setting, a digest covers the arguments as they were written. So yield one for
-    each way to write them: with none by position, with one, and so on.
+    With that setting, a digest covers the arguments as they were written.
     """
-    if (declared := getattr(handler, "unchecked", handler)) is None:
-        return
-    yield digests_of(codec, header, declared, args, kwargs)
-    passed = _bound(declared, args, kwargs)
-    names = {position: name for name, position in _parameters(declared)[0].items()}
-    first: list[Any] = []
+    if (declared := getattr(handler, "unchecked", handler)) is not None:
+        yield digests_of(codec, header, declared, args, kwargs)
+        for positional, keywords in _ways_to_write(declared, args, kwargs):
+            yield digests_of(codec, header, None, positional, keywords)
+
+
+def _ways_to_write(
+    handler: Handler, args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> Iterator[tuple[list[Any], dict[str, Any]]]:
+    """Yield a call's arguments with none passed by position, with one, and so on."""
+    names = {position: name for name, position in _parameters(handler)[0].items()}
+    rest: dict[Any, Any] = _bound(handler, args, kwargs)
+    positional: list[Any] = []
     while True:
-        rest = {names.get(k, k) if type(k) is int else k: v for k, v in passed.items()}
-        if all(type(name) is str for name in rest):
-            yield digests_of(codec, header, None, first, typed("dict[str, Any]", rest))
-        if len(first) not in passed:
+        keywords = {names.get(key, key): value for key, value in rest.items()}
+        if len(keywords) == len(rest) and all(type(key) is str for key in keywords):
+            yield positional, keywords
+        if len(positional) not in rest:
             return
-        first.append(passed.pop(len(first)))
+        positional = [*positional, rest.pop(len(positional))]
 
 
 def _hash(form: bytes) -> bytes:
