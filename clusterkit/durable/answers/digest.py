@@ -122,13 +122,14 @@ def other_digests(
 def _ways_to_write(
     handler: Handler, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Iterator[tuple[list[Any], dict[str, Any]]]:
-    """Yield a call's arguments with none passed by position, with one, and so on."""
+    """Yield a call's arguments with as few as possible passed by position, and then with more."""
     names = {position: name for name, position in _parameters(handler)[0].items()}
     rest: dict[Any, Any] = _bound(handler, args, kwargs)
-    positional: list[Any] = []
+    fewest = max((n + 1 for n in range(len(args)) if n not in names), default=0)
+    positional = [rest.pop(n) for n in range(fewest)]
     while True:
         keywords = {names.get(key, key): value for key, value in rest.items()}
-        if len(keywords) == len(rest) and all(type(key) is str for key in keywords):
+        if len(keywords) == len(rest):  # or an argument was passed twice
             yield positional, keywords
         if len(positional) not in rest:
             return
