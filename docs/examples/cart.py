@@ -64,8 +64,9 @@ async def shop(store: str) -> None:
         nursery.cancel_scope.cancel()
 
 
-if len(sys.argv) == 4:
-    trio.run(host, sys.argv[1], sys.argv[2], sys.argv[3])
-else:
-    with TemporaryDirectory() as folder:
-        trio.run(shop, sys.argv[1] if sys.argv[1:] else f"{folder}/shop.db")
+if __name__ == "__main__":
+    if len(sys.argv) == 4:
+        trio.run(host, sys.argv[1], sys.argv[2], sys.argv[3])
+    else:
+        with TemporaryDirectory() as folder:
+            trio.run(shop, sys.argv[1] if sys.argv[1:] else f"{folder}/shop.db")

@@ -1,5 +1,6 @@
 """Services: a web node waits for a database, loses it, and finds another.
 
+The rows are in the memory of one node, and are lost when that node stops or is killed.
 The three nodes run in one process here; normally each has its own.
 """
 

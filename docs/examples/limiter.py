@@ -1,4 +1,8 @@
-"""A rate limiter for each user. An argument names a store: a file or a PostgreSQL URL."""
+"""A rate limiter for each user. An argument names a store: a file or a PostgreSQL URL.
+
+The hits survive if the hosts restart one at a time. If a host is killed, its users get a
+fresh allowance. With a store, only the hits of the last few seconds are forgotten.
+"""
 
 import asyncio
 import sys
@@ -43,4 +47,5 @@ async def main(store: str | None) -> None:
         print("bob:", await foo.entity(Limiter, "bob").call(Limiter.allow, 2))
 
 
-asyncio.run(main(sys.argv[1] if sys.argv[1:] else None))
+if __name__ == "__main__":
+    asyncio.run(main(sys.argv[1] if sys.argv[1:] else None))

@@ -2,6 +2,9 @@
 
 STORE is a file or a PostgreSQL URL; by default a temporary file. The nodes run in one
 process here, and the night comes in a second; a real program writes every="02:00".
+
+If a node stops or is killed during a run, another repeats the run. So a real mail service
+needs `run.due` as an idempotency key, or some mails go out twice.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """A TCP service with an embedded node.
 
 A client sends keys, one per line. The service answers how often it has seen each.
+
+Each count is in the memory of the node that owns its key, and nothing hands it over. So a
+count starts again when that node stops or is killed, or when the key gets another owner.
+To keep the counts, use a durable entity for each key.
 """
 
 from __future__ import annotations
