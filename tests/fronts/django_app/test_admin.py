@@ -122,3 +122,9 @@ def test_the_pages_show_an_error_with_any_characters(shop):
     ann = client_of(shop, "ann")
     for page in (LIST, f"{LIST}{result.id}/change/"):
         assert b"and half \\ud800" in ann.get(page).content
+
+
+def test_the_list_names_an_error_whose_message_has_several_lines(shop):
+    result = finished(shop.jobs.flaky.enqueue(1, "not found\nFor more information"))
+    page = client_of(shop, "ann").get(LIST, {"q": result.id}).content
+    assert b">OSError: not found<" in page

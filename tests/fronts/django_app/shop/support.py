@@ -1,6 +1,7 @@
 """What the tests need inside the project, beside its tasks."""
 
 from threading import Thread
+from uuid import uuid4
 
 from asgiref.sync import async_to_sync
 from django.core import checks
@@ -57,3 +58,13 @@ def serve_http():
     server.set_app(StaticFilesHandler(get_wsgi_application()))
     Thread(target=server.serve_forever, daemon=True).start()
     return f"http://127.0.0.1:{server.server_port}"
+
+
+def add_finished(count, when):
+    """Store the records of tasks that have finished at some time."""
+    from clusterkit.django.models import TaskRecord
+
+    fields = {"backend": "default", "priority": 0, "status": "SUCCESSFUL"}
+    TaskRecord.objects.bulk_create(
+        TaskRecord(id=uuid4(), finished_at=when, **fields) for _ in range(count)
+    )
