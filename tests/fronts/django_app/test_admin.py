@@ -124,7 +124,8 @@ def test_the_pages_show_an_error_with_any_characters(shop):
         assert b"and half \\ud800" in ann.get(page).content
 
 
-def test_the_list_names_an_error_whose_message_has_several_lines(shop):
-    result = finished(shop.jobs.flaky.enqueue(1, "not found\nFor more information"))
+@pytest.mark.parametrize("text", ["not found\nFor more information", "\nnot found"])
+def test_the_list_names_an_error_whose_message_has_several_lines(shop, text):
+    result = finished(shop.jobs.flaky.enqueue(1, text))
     page = client_of(shop, "ann").get(LIST, {"q": result.id}).content
     assert b">OSError: not found<" in page

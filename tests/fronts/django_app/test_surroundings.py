@@ -24,16 +24,14 @@ ONE_WORKER = {"default": {"per_host": 1}}
 
 MONEY = """
 import decimal
-from contextvars import ContextVar
+from settings import scope
 from shop.jobs import task
-
-tenant = ContextVar("tenant")
 
 @task
 def round_and_meddle():
-    seen = [str(decimal.Decimal("0.125").quantize(decimal.Decimal("0.01"))), tenant.get(None)]
+    seen = [str(decimal.Decimal("0.125").quantize(decimal.Decimal("0.01"))), scope.get({}).get("user")]
     decimal.getcontext().rounding = decimal.ROUND_DOWN
-    tenant.set("acme")
+    scope.get({})["user"] = "ann"
     return seen
 """
 ENGINE = """
@@ -43,6 +41,14 @@ from django.db.backends.postgresql import base
 class DatabaseWrapper(base.DatabaseWrapper):
     def get_connection_params(self):
         return super().get_connection_params() | {"password": Path("token").read_text()}
+"""
+CHILD = """
+import subprocess, sys
+from shop.jobs import task
+
+@task
+def check_store():
+    return subprocess.call([sys.executable, "-m", "clusterkit", "store", "check"])
 """
 OWN_SCHEMA = """
 from django.db.backends.signals import connection_created
@@ -82,10 +88,12 @@ def append(shop, name, text):
 
 
 @pytest.mark.parametrize("context", ["getcontext()", "DefaultContext"])
-def test_each_task_rounds_as_the_settings_say(new_project, context):
+def test_each_task_rounds_as_the_settings_say_and_shares_no_scope(new_project, context):
     shop = new_project(queues=ONE_WORKER)
     rounding = f"decimal.{context}.rounding = decimal.ROUND_HALF_UP"
     append(shop, "settings.py", f"import decimal\ndecimal.Decimal(1) / 3\n{rounding}")
+    scope = "import contextvars\nscope = contextvars.ContextVar('scope')\nscope.set({})"
+    append(shop, "settings.py", scope)  # as Sentry does
     shop.write("shop/money.py", MONEY)
     shop.migrate().host()
     for _ in range(2):
@@ -110,6 +118,10 @@ def test_a_host_asks_a_custom_engine_for_each_new_token(new_project, postgres):
         server.restart()
         shop.migrate().host()
         assert outcome(shop.jobs.echo.enqueue()) == DONE
+        shop.write("shop/child.py", CHILD)
+        assert (
+            finished(shop.module("shop.child").check_store.enqueue()).return_value == 0
+        )
         renew("second")
         shop.module("django.db").connection.close()
         server.restart()
@@ -120,7 +132,7 @@ def test_a_host_refuses_a_schema_that_only_django_knows(new_project, postgres_ur
     shop = new_project(postgres_url)
     append(shop, "shop/__init__.py", OWN_SCHEMA)
     refusal = shop.migrate().manage("clusterkit", "run", "--port", "0", status=2)
-    assert "set search_path to shop, public" in refusal
+    assert "`alter role postgres set search_path to shop, public`" in refusal
     name = shop.settings["DATABASES"]["default"]["NAME"]
     with shop.module("django.db").connection.cursor() as cursor:
         cursor.execute(
@@ -162,10 +174,12 @@ def test_migrate_locks_no_table_of_a_complete_store(new_project, postgres_url):
     database["OPTIONS"] = {"options": "-c lock_timeout=1"}
     shop.configure()
     shop.migrate().call_command("migrate", "clusterkit", "0001", verbosity=0)
+    versions = shop.query("delete from ck_state returning kind, key")
     place = {"host": database["HOST"], "port": database["PORT"], "user": "postgres"}
     with psycopg.connect(dbname=database["NAME"], **place) as other:
         other.execute("lock ck_post, ck_task, ck_answer in row exclusive mode")
         assert "0002_store... OK" in shop.manage("migrate")
+    assert sorted(shop.query("select kind, key from ck_state")) == sorted(versions)
 
 
 @Promise("django-task-survives")
