@@ -13,9 +13,10 @@ from clusterkit.store.host_rows import HostWait
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.durable.roster.apps import Idler
+from tests.durable.roster.displays import gauge, notice
 from tests.fronts.web.dashboard.clusters import MARKUP
-from tests.fronts.web.dashboard.pages import Page, top
-from tests.operation.metrics.samples import samples, total
+from tests.fronts.web.dashboard.pages import top
+from tests.operation.metrics.samples import total
 
 once = simulated(seeds=[0])
 
@@ -39,21 +40,9 @@ async def healthy(sim, **options):
     return front
 
 
-def gauge(metrics):
-    return [
-        (s.labels["node"], s.labels["peer"], s.labels["cause"])
-        for s in samples(metrics)
-        if s.name == "clusterkit_host_waits" and s.value
-    ]
-
-
 async def listed(node, kind=None):
     members = [member.id for member in node.ring.nodes()]
     return (await list_entities(node._runtime, members, kind, 10, 5))["waits"]
-
-
-async def notice(node, **choices):
-    return (await Page(node).cards(**{"entities": ""} | choices)).get("waits", "")
 
 
 async def shown(node):
