@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from clusterkit import GenServer, Rejected, Supervisor, call, cast
+from clusterkit import GenServer, Rejected, Supervisor, call, cast, later
 from clusterkit.errors import ActorDown, ClusterError, ConfigError, RemoteFault
 from clusterkit.testing import simulated
 from tests.core.clients.counters import client_of
@@ -149,3 +149,16 @@ async def test_a_restart_gets_the_same_argument_objects(sim):
         with pytest.raises(RemoteFault):
             await cart.call(Cart.add, item)
     assert items == [None, "tea"]
+
+
+@once
+async def test_a_deferred_call_cannot_be_refused_and_the_error_says_how(sim):
+    class Desk(GenServer):
+        @call
+        def ask(self):
+            self.caller.reply(Rejected("closed"))
+            return later()
+
+    node = await sim.start("a", actors={"desk": Desk})
+    with pytest.raises(ClusterError, match="to refuse a call, raise it in the handler"):
+        await node.call("desk", "ask")
