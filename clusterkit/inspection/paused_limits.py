@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import Rejected
@@ -21,8 +22,9 @@ KEYS: Final = 10
 async def paused_limits(request: InspectionRequest) -> dict[str, Any]:
     """Return the first limits with a pause by name, each with its `row` and some paused `keys`."""
     limits = {}
+    details = partial(usage.details, table=request.store.database().task_table)
     for name in await request.read_store(usage.paused_names):
-        if found := await request.read_store(usage.details, name, "", KEYS):
+        if found := await request.read_store(details, name, "", KEYS):
             keys = [pause["limit_key"] for pause in found.pauses]
             keys = [key for key in keys if redact(request.runtime, key) == key]
             if keys and await _hides_a_step(request, found):

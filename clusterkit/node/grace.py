@@ -17,6 +17,7 @@ from clusterkit.structured_logging import log
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from clusterkit.node.by_need import HostedKind
     from clusterkit.node.service_assembly import Features
     from clusterkit.runtime.process.tasks.actor_tasks import Tasks
     from clusterkit.runtime.runtime import Runtime
@@ -55,16 +56,20 @@ class Grace:
             self._host.holds.limit(began)
             self._runtime.spawn(self._host.drain.release_attempts)  # it may be killed
         runs = [run for tasks in self._awaited() for run in tasks.in_grace(began)]
-        if runs:
-            left = began + max(run.spec.grace for run in runs) - now
+        graces = [run.spec.grace for run in runs] + [k.grace for k in self._slots()]
+        if graces:
+            left = began + max(graces) - now
             remedy = "a second signal ends the node at once"
-            fields = {"n": len(runs), "seconds": f"{left:g}", "remedy": remedy}
+            fields = {"n": len(graces), "seconds": f"{left:g}", "remedy": remedy}
             log(logger, logging.INFO, "waiting_for_tasks", **fields)
-        return bool(runs)
+        return bool(graces)
 
     async def wait_while_alone(self) -> None:
         """Wait for the tasks of those actors that have no successor."""
-        while not all(map(self._has_successor, self._awaited())):  # noqa: ASYNC110
+        while not (  # noqa: ASYNC110
+            all(map(self._has_successor, self._awaited()))
+            and all(self._has_other_host(kind.name) for kind in self._slots())
+        ):
             await trio.sleep(POLL_INTERVAL)
 
     async def wait(self, timeout: float) -> float:
@@ -92,10 +97,16 @@ class Grace:
         every = self._runtime.registry.tasks.values()
         return (tasks for tasks in every if tasks.runs and tasks.in_grace(self._began))
 
+    def _slots(self) -> list[HostedKind]:
+        return self._host.drain.slots_in_grace(self._began) if self._host else []
+
     def _has_successor(self, tasks: Tasks) -> bool:
         """Return whether another host takes an entity; for an actor, another member."""
         kind, is_entity, _ = tasks.process.name.partition("/")
         if not is_entity:
             return len(self._members.alive()) > 1
+        return self._has_other_host(kind)
+
+    def _has_other_host(self, kind: str) -> bool:
         hosts = self._runtime.router.placement.kinds.get(kind, ())
         return any(host.node.id != self._runtime.name for host in hosts)

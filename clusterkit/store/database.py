@@ -53,6 +53,7 @@ if TYPE_CHECKING:
 
     from clusterkit.store.engine import ClockUser, Engine, Row, Transaction
     from clusterkit.store.location import StoreLocation
+    from clusterkit.store.task_table import TaskTable
 
 logger = logging.getLogger("clusterkit.store")
 
@@ -104,6 +105,7 @@ class Database:
             of a frozen host. Such transactions then occupy only one connection between
             them, and leave the other connections free.
         before_up: Runs at the end of an outage, before `store_up` is logged.
+        task_table: The application's own table of tasks, if it has attached one.
     """
 
     def __init__(
@@ -127,6 +129,7 @@ class Database:
         self.is_closed = False
         self.contended = trio.StrictFIFOLock()
         self.before_up: Callable[[], None] = lambda: None
+        self.task_table: TaskTable | None = None
         self._engine = engine
         self.path: str | None = getattr(engine, "path", None)
         self._nursery: trio.Nursery | None = None

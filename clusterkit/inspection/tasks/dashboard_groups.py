@@ -9,15 +9,14 @@ from clusterkit.errors import BadArguments
 from clusterkit.inspection.exclusion import wait_budget
 from clusterkit.inspection.tasks import groups as lists
 from clusterkit.inspection.tasks.groups import BATCH
-from clusterkit.inspection.tasks.listing import select
 from clusterkit.inspection.tasks.live import with_live
-from clusterkit.inspection.tasks.outcomes import select_failed
 from clusterkit.inspection.tasks.queries import TaskFilter
 from clusterkit.inspection.tasks.repair import (
     batch_in,
     repair_tasks,
     select_named,
 )
+from clusterkit.inspection.tasks.table_tasks import select_all
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
@@ -70,7 +69,8 @@ async def repair_group(
     lists.check_action(action, group)
     named = batch_in(tasks, TaskFilter(request.hosted_kind().name, None))
     request.admit({str(one.key) for one in named})
-    found = await request.read_store(select_named, named, request.show_error)
+    table = request.store.database().task_table
+    found = await request.read_store(select_named, table, named, request.show_error)
     if lists.list_of(group) != lists.FAILING:  # which keeps a step during a new try
         found = await with_live(request, found)
     who, found = (request.runtime, request.requester), lists.with_groups(found)
@@ -89,8 +89,9 @@ async def _page(
     which = TaskFilter(
         kind, None, None, source == lists.FAILING, source == lists.ACTIVE
     )
-    ended = partial(select_failed, request.store.database().sweep_clock.surely_past())
-    read = ended if source == lists.ENDED else select
+    database = request.store.database()
+    past = database.sweep_clock.surely_past() if source == lists.ENDED else None
+    read = partial(select_all, database.task_table, past=past)
     stored = await request.read_store(read, which, last, lists.PAGE, request.show_error)
     tasks = await with_live(request, stored)
     following = (

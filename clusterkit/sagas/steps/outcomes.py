@@ -14,6 +14,7 @@ from clusterkit.actors.durable import state_codec
 from clusterkit.actors.logs import entry_codec, logs_of
 from clusterkit.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.failures import Cause, Tally, after_step, cause_of
+from clusterkit.entities.time_arguments import requested_retry
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
@@ -26,7 +27,6 @@ from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import ungrouped
 from clusterkit.sagas.steps.quota import quota_error
 from clusterkit.sagas.steps.telemetry import report_changes, report_step
-from clusterkit.sagas.steps.time_arguments import requested_retry
 from clusterkit.sagas.task_result import stored_error, stored_line
 from clusterkit.store.tasks.step_rows import (
     CANCELLED,

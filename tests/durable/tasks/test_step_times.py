@@ -6,11 +6,11 @@ from math import inf
 import pytest
 
 from clusterkit import RetryAfter
-from clusterkit.errors import ConfigError
-from clusterkit.sagas.steps.time_arguments import (
+from clusterkit.entities.time_arguments import (
     checked_expiry,
     requested_retry,
 )
+from clusterkit.errors import ConfigError
 
 NOW = 50_000_000
 

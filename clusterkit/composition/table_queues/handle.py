@@ -1,0 +1,152 @@
+"""`QueueHandle`: gets slots for one queue of a table, and reports what its tasks do."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+import trio
+
+from clusterkit.inspection.tasks.table_tasks import TASK_NAME
+from clusterkit.sagas.limits.step_slot import numbers_of
+from clusterkit.sagas.steps.telemetry import STUCK_TRIES
+from clusterkit.store.limits.rows import Waiter
+from clusterkit.store.task_table import NO_TASK, WORKERS
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from clusterkit.actors.limits import Limit
+    from clusterkit.durable.host import DurableHost
+    from clusterkit.sagas.limits.slot import Slot
+
+ASK_AGAIN: Final = 1.0
+"""Seconds after which a request for a slot is repeated. A host that cannot tell this one of a
+free slot removes the request, and uses the slot itself."""
+
+BEHIND: Final = 60.0
+"""A queue has fallen behind if a due task has waited for this many seconds. Its due tasks
+then count in the metric `tasks_queued`. A busy queue that keeps up has due tasks, too."""
+
+
+class QueueSlot:
+    """A slot of a queue's limit. Any thread may use it.
+
+    Attributes:
+        id: A random number.
+        is_used: Whether a task has begun in it. An unused slot takes none of the rate.
+    """
+
+    def __init__(self, slot: Slot, queue: QueueHandle) -> None:
+        self.id, self.is_used = slot.request.owner, False
+        self._slot, self._queue = slot, queue
+        self._token = trio.lowlevel.current_trio_token()
+
+    @property
+    def may_start(self) -> bool:
+        """Whether a task may begin in it. A rate counts slots, so then only one task may."""
+        is_spent = self.is_used and self._slot.request.numbers.rate
+        return self._slot.is_valid and self._queue.works and not is_spent
+
+    def use(self) -> None:
+        """Note that a task has begun."""
+        if not self.is_used:
+            self.is_used = True
+            self._token.run_sync_soon(self._slot.start)
+
+
+class QueueHandle:
+    """One queue on one host."""
+
+    def __init__(self, durables: DurableHost, limit: Limit) -> None:
+        self._durables, self._host = durables, durables.host
+        self._limit, self._kind = limit, limit.name
+        self._recovery = durables.task_recoveries[limit.name]
+        self._slots: set[Slot] = set()
+        # Hosts with the same name must not replace each other's requests.
+        self._numbers = count(self._host.store.database().rng.getrandbits(48))
+
+    @property
+    def works(self) -> bool:
+        """Whether this host is online, stays, and is no standby. Any thread may ask."""
+        host, runtime = self._host, self._host.runtime
+        hosts = runtime.router.placement.kinds.get(self._kind, ())
+        return (
+            any(one.node.id == runtime.name for one in hosts)
+            and self._kind not in host.kind_waits.kinds
+            and not host.holds.is_draining
+        )
+
+    @property
+    def holds_slots(self) -> bool:
+        """Whether a task may be running. That includes a slot whose lease has expired."""
+        return any(not slot.is_pending for slot in self._slots)
+
+    @asynccontextmanager
+    async def slot(self, is_wanted: Callable[[], bool]) -> AsyncIterator[QueueSlot]:
+        """Wait for a slot, and hold it in the block. A shutdown or `leave` waits for the block.
+
+        The wait also ends if the slot is no longer wanted, or if the host stops working. So
+        check `may_start` before each task, also before the first.
+        """
+        broker, changed = self._durables.limits, trio.lowlevel.ParkingLot()
+
+        def on_change() -> None:
+            changed.unpark_all()
+            if slot.state == "lost":
+                self._recovery.report("slot_lost", limit=self._kind)
+
+        step = f"shift {next(self._numbers):x}"
+        waiter = Waiter(self._kind, WORKERS, NO_TASK, step, self._kind)
+        # Django's tasks on hosts of 0.9.0 have the priority 1, and must not starve this host.
+        slot = broker.ask(waiter, "", numbers_of(self._limit), 0, on_change, priority=1)
+        self._slots.add(slot)
+        # The drain also waits for a request. If that stayed in the store, it would block a
+        # slot until its lease expires.
+        self._host.drain.table_slots[slot] = self._kind
+        given = QueueSlot(slot, self)
+        try:
+            while slot.is_pending and is_wanted() and self.works:
+                with trio.move_on_at(self._host.poll.next_time(ASK_AGAIN)) as wait:
+                    await changed.park()
+                if wait.cancelled_caught:
+                    broker.offer(waiter)
+            yield given
+        finally:
+            self._slots.remove(slot)
+            del self._host.drain.table_slots[slot]
+            slot.close(is_used=given.is_used)
+
+    def report(
+        self,
+        outcome: Literal["done", "failed", "retried"],
+        key: str,
+        path: str,
+        tries: int,
+        error: str | None,
+    ) -> None:
+        """Count and log a try, under the names that a saga with one step would have."""
+        counts = self._recovery.step_counts
+        if outcome == "retried":
+            counts["step_retries_total", TASK_NAME] += 1
+            counts["step_stuck_retries_total", TASK_NAME] += tries >= STUCK_TRIES
+        else:
+            cls = self._host.kinds[self._kind].cls
+            self._host.runtime.registry.task_ends[cls.__name__, TASK_NAME, outcome] += 1
+            counts["step_ends_total", TASK_NAME, "rejected" if error else "done"] += 1
+        if error:
+            fields: dict[str, Any] = {"entity": f"{self._kind}/{key}", "step": path}
+            event = "step_retried" if outcome == "retried" else "task_failed"
+            self._recovery.report(event, path, **fields, tries=tries, error=error)
+
+    def set_gauges(self, limit: dict[str, Any] | None, held: int) -> None:
+        """Update the metrics, given the figures of the queue's limit if it has a backlog."""
+        queued = 0
+        if limit and limit["oldest"] > BEHIND and not limit["paused"]:
+            queued = limit["waiting"]
+            remedy = "add hosts, or raise the queue's per_host, concurrency or rate"
+            self._recovery.report(
+                "tasks_queued", kind=self._kind, queued=queued, remedy=remedy
+            )
+        self._durables.table_gauges[self._kind] = queued, held

@@ -1,0 +1,125 @@
+"""`RecordTable`: answers the commands and the metrics from the records."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from functools import partial
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+from uuid import UUID
+
+from django.conf import settings
+
+from clusterkit.composition.table_queues.host import attach_table
+from clusterkit.django.attempt import HOST_DIED, end_pause
+from clusterkit.django.orphans import read_orphans, remove_orphan
+from clusterkit.django.protocol import host_of
+from clusterkit.django.reads import count_due, queues_in_use, read
+from clusterkit.django.table import HELD, OF_QUEUE, due_at, is_locked
+from clusterkit.django.threads import in_thread
+from clusterkit.errors import StoreDown
+from clusterkit.store.task_table import Backlog, TableFilter, TableTask
+
+if TYPE_CHECKING:
+    from clusterkit import ClusterNode
+    from clusterkit.django.pool import WorkerPool
+    from clusterkit.store.engine import Row, Transaction
+
+MAX_COUNTED: Final = 100_000
+"""The most due tasks of one priority that are counted, since each host does that often."""
+
+_HELD: Final = f"""select count(*) {OF_QUEUE} and misses >= {HELD} and status = 'READY'
+and problem like '{HOST_DIED}%'"""
+_SELECT: Final = f"""select id, path, claim, coalesce(finished_at, last_attempted_at, enqueued_at),
+{{wall}}, due, worker_ids, misses, problem {OF_QUEUE} and <where> order by id limit :limit"""
+
+
+class RecordTable:
+    """The app's `TaskTable`, which describes its methods. It attaches itself to a node."""
+
+    def __init__(self, node: ClusterNode, pools: dict[str, WorkerPool]) -> None:
+        self._pools, self.kinds = pools, pools.keys()
+        self.host = attach_table(node, self)
+
+    def backlogs(self, transaction: Transaction) -> dict[str, Backlog]:
+        """Count the due records of each queue."""
+        return {
+            queue.kind: backlog
+            for queue in queues_in_use(transaction)
+            for backlog in count_due([(queue, MAX_COUNTED)], transaction)
+            if backlog.waiting
+        }
+
+    def count_held(self, kind: str, transaction: Transaction) -> int:
+        """Count the records whose hosts keep dying."""
+        queue = self._pools[kind].queue.name
+        return int(read(transaction, _HELD, **queue._asdict())[0][0])
+
+    def select(
+        self, which: TableFilter, limit: int, transaction: Transaction
+    ) -> list[TableTask]:
+        """Return some records, and the running attempts whose records were deleted."""
+        try:
+            first = UUID(which.key or which.start or "0" * 32)
+        except ValueError:  # no record has such a key
+            return []
+        conditions = {
+            "id = :id" if which.key else "id >= :id": True,
+            "status = 'FAILED'": which.has_failed,
+            "finished_at is null and due is not null": not which.has_failed,
+            "status in ('READY', 'RUNNING')": not which.has_failed,
+            "problem is not null": which.has_failed or which.is_failing,
+            "claim is not null": which.is_running,
+            "claim is null and due <= {wall}": which.is_due,
+        }
+        where = " and ".join(sql for sql, applies in conditions.items() if applies)
+        sql, queue = (
+            _SELECT.replace("<where>", where),
+            self._pools[which.kind].queue.name,
+        )
+        rows = read(transaction, sql, id=first.hex, limit=limit, **queue._asdict())
+        tasks = {task.key: task for task in map(_task_of, rows)}
+        if not (which.has_failed or which.is_failing or which.is_due):
+            for key, (kind, path, claim, *times) in read_orphans(transaction).items():
+                if (
+                    kind == which.kind
+                    and key >= which.start
+                    and which.key in (None, key)
+                ):
+                    tasks[key] = TableTask(
+                        key, path, host_of(claim), times[0], times[1]
+                    )
+        return sorted(tasks.values())[:limit]
+
+    async def repair(self, action: str, kind: str, key: str, timeout: float) -> bool:
+        """Cancel a task, or end its pause.
+
+        It gives up early, since a command that times out loses the count of its whole batch.
+        """
+        end = monotonic() + timeout / 2
+
+        def change() -> bool:
+            if monotonic() > end or is_locked(key):
+                raise StoreDown(
+                    "its record is locked, or the database is slow", "not done"
+                )
+            return (
+                end_pause(key) if action == "retry" else self._pools[kind].cancel(key)
+            )
+
+        if await in_thread(change):
+            return True
+        return action == "cancel" and await self.host.transact(
+            partial(remove_orphan, key)
+        )
+
+
+def _task_of(row: Row) -> TableTask:
+    key, path, claim, moment, now, due, hosts, misses, problem = row
+    if isinstance(moment, str):  # from SQLite
+        zone = UTC if settings.USE_TZ else None
+        moment = datetime.fromisoformat(moment).replace(tzinfo=zone)
+    tries = len(json.loads(hosts)) + (misses or 0) if problem else 0
+    times = due_at(moment), now, due or 0
+    return TableTask(str(UUID(str(key))), path, host_of(claim), *times, tries, problem)
