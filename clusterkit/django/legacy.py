@@ -16,6 +16,7 @@ from functools import cache, partial
 from types import new_class
 from typing import TYPE_CHECKING, Any, Final
 
+import trio
 from django.db.migrations.loader import MigrationLoader
 
 from clusterkit import (
@@ -29,7 +30,13 @@ from clusterkit import (
     saga,
 )
 from clusterkit.django.attempt import is_under_claim, last_host, read_unfinished
-from clusterkit.django.database import database, records, retry_query
+from clusterkit.django.database import (
+    UNFINISHED,
+    NotMigrated,
+    database,
+    records,
+    retry_query,
+)
 from clusterkit.django.options import ACTOR, GRACE, kind_of
 from clusterkit.django.pool import pools
 from clusterkit.django.table import due_at, first_due
@@ -42,6 +49,9 @@ if TYPE_CHECKING:
 
 _PRIORITY_BANDS: Final = (0, 1, 50)
 """Django's priorities at which the priorities 1, 2 and 3 of a step begin."""
+
+_MOVES: Final = trio.Semaphore(2)
+"""A backlog's moves take only some of the host's threads, so that a cancel need not wait."""
 
 
 class LegacyActor(GenServer):
@@ -75,10 +85,17 @@ class QueuedTask(DurableEntity[None]):
 
     async def _move(self) -> None:
         former_host = self.node.name
-        while host := await in_thread(_join_queue, self.key, former_host):
+        while host := await self._try_to_join(former_host):
             if await self._still_runs_on(host):
                 raise RetryAfter(5) from RuntimeError(f"it still runs on {host}")
             former_host = host
+
+    async def _try_to_join(self, former_host: str) -> str | None:
+        try:
+            async with _MOVES:
+                return await in_thread(_join_queue, self.key, former_host)
+        except NotMigrated as error:  # 0.9.0 would inherit a pause that keeps growing
+            raise RetryAfter(30) from error
 
     async def _still_runs_on(self, host: str) -> bool:
         if host not in self.node.members.alive():
@@ -116,9 +133,7 @@ def enqueue_with_post(fields: dict[str, Any]) -> TaskRecord:
 
 def hand_back(model: type[TaskRecord], connection: BaseDatabaseWrapper) -> None:
     """Give each record of the queue a post. A task that pauses keeps its pause."""
-    unfinished = model.objects.using(connection.alias).filter(
-        status__in=("READY", "RUNNING")
-    )
+    unfinished = model.objects.using(connection.alias).filter(status__in=UNFINISHED)
     queued = unfinished.filter(due__isnull=False).defer("args", "kwargs", "errors")
     now = datetime.now(UTC)
     for record in queued.iterator():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from datetime import UTC, datetime
 from functools import partial
 from time import monotonic
@@ -12,7 +11,7 @@ from uuid import UUID
 from django.conf import settings
 
 from clusterkit.composition.table_queues.host import attach_table
-from clusterkit.django.attempt import HOST_DIED, end_pause
+from clusterkit.django.attempt import HOST_DIED, count_tries, end_pause
 from clusterkit.django.orphans import read_orphans, remove_orphan
 from clusterkit.django.protocol import host_of
 from clusterkit.django.reads import count_due, queues_in_use, read
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
     from clusterkit.django.pool import WorkerPool
     from clusterkit.store.engine import Row, Transaction
 
-MAX_COUNTED: Final = 100_000
+_MAX_DUE: Final = 100_000
 """The most due tasks of one priority that are counted, since each host does that often."""
 
 _HELD: Final = f"""select count(*) {OF_QUEUE} and misses >= {HELD} and status = 'READY'
@@ -47,7 +46,7 @@ class RecordTable:
         return {
             queue.kind: backlog
             for queue in queues_in_use(transaction)
-            for backlog in count_due([(queue, MAX_COUNTED)], transaction)
+            for backlog in count_due([(queue, _MAX_DUE)], transaction)
             if backlog.waiting
         }
 
@@ -74,22 +73,15 @@ class RecordTable:
             "claim is null and due <= {wall}": which.is_due,
         }
         where = " and ".join(sql for sql, applies in conditions.items() if applies)
-        sql, queue = (
-            _SELECT.replace("<where>", where),
-            self._pools[which.kind].queue.name,
-        )
+        sql = _SELECT.replace("<where>", where)
+        queue = self._pools[which.kind].queue.name
         rows = read(transaction, sql, id=first.hex, limit=limit, **queue._asdict())
         tasks = {task.key: task for task in map(_task_of, rows)}
         if not (which.has_failed or which.is_failing or which.is_due):
-            for key, (kind, path, claim, *times) in read_orphans(transaction).items():
-                if (
-                    kind == which.kind
-                    and key >= which.start
-                    and which.key in (None, key)
-                ):
-                    tasks[key] = TableTask(
-                        key, path, host_of(claim), times[0], times[1]
-                    )
+            for key, (kind, path, claim, at, now) in read_orphans(transaction).items():
+                is_chosen = key >= which.start and which.key in (None, key)
+                if kind == which.kind and is_chosen:
+                    tasks[key] = TableTask(key, path, host_of(claim), at, now)
         return sorted(tasks.values())[:limit]
 
     async def repair(self, action: str, kind: str, key: str, timeout: float) -> bool:
@@ -120,6 +112,6 @@ def _task_of(row: Row) -> TableTask:
     if isinstance(moment, str):  # from SQLite
         zone = UTC if settings.USE_TZ else None
         moment = datetime.fromisoformat(moment).replace(tzinfo=zone)
-    tries = len(json.loads(hosts)) + (misses or 0) if problem else 0
+    tries = count_tries(hosts, misses, problem) if problem else 0
     times = due_at(moment), now, due or 0
     return TableTask(str(UUID(str(key))), path, host_of(claim), *times, tries, problem)

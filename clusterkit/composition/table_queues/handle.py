@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from clusterkit.sagas.limits.slot import Slot
 
 ASK_AGAIN: Final = 1.0
-"""Seconds after which a request for a slot is repeated. A host that cannot tell this one of a
-free slot removes the request, and uses the slot itself."""
+"""If another host cannot reach this one to offer a slot, it removes the request. So a request
+is repeated after this many seconds."""
 
 BEHIND: Final = 60.0
 """A queue has fallen behind if a due task has waited for this many seconds. Its due tasks
@@ -69,7 +69,7 @@ class QueueHandle:
 
     @property
     def works(self) -> bool:
-        """Whether this host is online, stays, and is no standby. Any thread may ask."""
+        """Whether this host is online, not draining, and not a standby. Any thread may ask."""
         host, runtime = self._host, self._host.runtime
         hosts = runtime.router.placement.kinds.get(self._kind, ())
         return (

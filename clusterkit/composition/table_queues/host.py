@@ -89,10 +89,8 @@ class TableHost:
         except StoreDown:
             pass  # the store logs its own outage
         except Exception as error:  # noqa: BLE001 - it would end the host
-            log, fields = (
-                self._host.runtime.throttled_log.log,
-                {"error": describe(error)},
-            )
+            fields = {"error": describe(error)}
+            log = self._host.runtime.throttled_log.log
             log(logger, logging.WARNING, "tasks_wait", (type(error).__name__,), fields)
 
     async def _beat(self) -> None:
