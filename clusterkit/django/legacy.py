@@ -14,10 +14,11 @@ from bisect import bisect_right
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
 from types import new_class
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import trio
 from django.db.migrations.loader import MigrationLoader
+from django.db.models import BigIntegerField, Case, Q, When
 
 from clusterkit import (
     DurableEntity,
@@ -39,7 +40,7 @@ from clusterkit.django.database import (
 )
 from clusterkit.django.options import ACTOR, GRACE, kind_of
 from clusterkit.django.pool import pools
-from clusterkit.django.table import due_at, first_due
+from clusterkit.django.table import due_at
 from clusterkit.django.threads import in_thread
 
 if TYPE_CHECKING:
@@ -50,8 +51,8 @@ if TYPE_CHECKING:
 _PRIORITY_BANDS: Final = (0, 1, 50)
 """Django's priorities at which the priorities 1, 2 and 3 of a step begin."""
 
-_MOVES: Final = trio.Semaphore(2)
-"""A backlog's moves take only some of the host's threads, so that a cancel need not wait."""
+_BATCH: Final = 300
+"""The most records that move in one write."""
 
 
 class LegacyActor(GenServer):
@@ -84,20 +85,22 @@ class QueuedTask(DurableEntity[None]):
             await in_thread(pools()[self._queue].cancel, self.key, run.error)
 
     async def _move(self) -> None:
-        former_host = self.node.name
-        while host := await self._try_to_join(former_host):
-            if await self._still_runs_on(host):
-                raise RetryAfter(5) from RuntimeError(f"it still runs on {host}")
-            former_host = host
-
-    async def _try_to_join(self, former_host: str) -> str | None:
         try:
-            async with _MOVES:
-                return await in_thread(_join_queue, self.key, former_host)
+            if await _Batch.move(self.key):
+                return
+            former_host = ""
+            while host := await in_thread(_move_one, self.key, former_host):
+                if await self._still_runs_on(host):
+                    raise RetryAfter(5) from RuntimeError(f"it still runs on {host}")
+                former_host = host
         except NotMigrated as error:  # 0.9.0 would inherit a pause that keeps growing
             raise RetryAfter(30) from error
 
     async def _still_runs_on(self, host: str) -> bool:
+        if (
+            host == self.node.name
+        ):  # it may have begun before a rollback that was called off
+            return any(one.id == self.key for one in pools()[self._queue].attempts())
         if host not in self.node.members.alive():
             return False  # its workers have died with it
         other = self.node.ref(LegacyActor, ACTOR, at=host)
@@ -108,7 +111,62 @@ class QueuedTask(DurableEntity[None]):
         return self.name.partition("/")[0]
 
 
-def _join_queue(id: str, former_host: str) -> str | None:
+class _Batch:
+    """Records that move in one write. The saga that has opened a batch also writes it.
+
+    One by one, the moves would lag behind the posts, and their sagas would fill the memory.
+    """
+
+    _open: ClassVar[_Batch | None] = None
+    _writing: Final = trio.Lock()
+
+    def __init__(self) -> None:
+        self.unmoved: set[str] = set()
+        self.error: NotMigrated | None = None
+        self.done = trio.Event()
+
+    @classmethod
+    async def move(cls, id: str) -> bool:
+        """Give a waiting record its `due`; return False if it needs `_move_one` instead."""
+        batch = cls._open or cls()
+        is_first = not batch.unmoved
+        batch.unmoved.add(id)
+        cls._open = batch if len(batch.unmoved) < _BATCH else None
+        if is_first:
+            await batch._write()  # noqa: SLF001
+        await batch.done.wait()
+        if batch.error:
+            raise NotMigrated(str(batch.error))
+        return id not in batch.unmoved
+
+    async def _write(self) -> None:
+        try:
+            async with self._writing:
+                self._close()
+                self.unmoved = await in_thread(retry_query, self._update)
+        except NotMigrated as error:
+            self.error = error
+        finally:
+            self._close()
+            self.done.set()
+
+    def _close(self) -> None:
+        if _Batch._open is self:
+            _Batch._open = None
+
+    def _update(self) -> set[str]:
+        chosen, waits = (
+            records().filter(id__in=self.unmoved),
+            Q(status="READY", due=None),
+        )
+        found = chosen.filter(waits).only("run_after", "enqueued_at")
+        dues = (When(id=record.id, then=_first_due(record)) for record in found)
+        chosen.filter(waits).update(due=Case(*dues, output_field=BigIntegerField()))
+        rest = chosen.filter(waits | Q(status="RUNNING"))
+        return {*map(str, rest.values_list("id", flat=True))}
+
+
+def _move_one(id: str, former_host: str) -> str | None:
     """Give a record its `due`, or else return the host that may be running its task.
 
     `former_host` is known to run it no longer.
@@ -118,10 +176,14 @@ def _join_queue(id: str, former_host: str) -> str | None:
             return last_host(record)
         names = "id", "status", "worker_ids", "claim", "due"
         unchanged = records().filter(**{name: getattr(record, name) for name in names})
-        due = record.due or first_due(record)
+        due = record.due or _first_due(record)
         if retry_query(partial(unchanged.update, status="READY", claim=None, due=due)):
             break
     return None
+
+
+def _first_due(record: TaskRecord) -> int:
+    return due_at(max(record.run_after or record.enqueued_at, record.enqueued_at))
 
 
 def enqueue_with_post(fields: dict[str, Any]) -> TaskRecord:

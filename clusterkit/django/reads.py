@@ -5,11 +5,12 @@
 from __future__ import annotations
 
 import json
+import os
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 from uuid import UUID
 
-from clusterkit.django.database import TABLE, database
+from clusterkit.django.database import ROLE_VARIABLE, TABLE, database
 from clusterkit.django.options import QueueName, kind_of
 from clusterkit.django.table import FRONT, LEVELS, WAITS
 from clusterkit.store.dialect import AS_ROLE
@@ -42,7 +43,7 @@ class Progress(NamedTuple):
 
 
 def read(transaction: Transaction, sql: str, **values: object) -> list[Row]:
-    """Query the records with Django's `assume_role`, since the login may lack the right."""
+    """Query the records with Django's role, since the login may lack the right."""
     if role := _role():
         values[AS_ROLE] = role
     return transaction.execute_by_index(sql, **values)
@@ -88,4 +89,7 @@ def read_progress(id: str, transaction: Transaction) -> Progress | None:
 
 @cache
 def _role() -> object:
-    return database().settings_dict["OPTIONS"].get("assume_role")
+    options = database().settings_dict[
+        "OPTIONS"
+    ]  # if the database was down at the start
+    return os.environ.get(ROLE_VARIABLE, options.get("assume_role"))

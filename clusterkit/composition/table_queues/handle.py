@@ -69,11 +69,12 @@ class QueueHandle:
 
     @property
     def works(self) -> bool:
-        """Whether this host is online, not draining, and not a standby. Any thread may ask."""
+        """Whether this host has started, and is online, not draining and no standby."""
         host, runtime = self._host, self._host.runtime
         hosts = runtime.router.placement.kinds.get(self._kind, ())
         return (
             any(one.node.id == runtime.name for one in hosts)
+            and host.discovery.complete.is_set()
             and self._kind not in host.kind_waits.kinds
             and not host.holds.is_draining
         )

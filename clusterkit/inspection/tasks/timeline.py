@@ -10,6 +10,7 @@ from clusterkit.inspection.tasks.listing import MAX_STEPS, timeline_of
 from clusterkit.inspection.tasks.live import runs_of
 from clusterkit.inspection.tasks.outcomes import ended_timeline
 from clusterkit.inspection.tasks.queries import TaskFilter
+from clusterkit.inspection.tasks.table_tasks import timeline_in_table
 from clusterkit.inspection.tasks.values import add_values
 from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.text.passwords import HIDDEN
@@ -43,10 +44,12 @@ async def timeline(
         case _:
             raise BadArguments("the id of a task or its parent is needed")
     past = request.store.database().sweep_clock.surely_past()
+    table = request.store.database().task_table
     runs, show_error = runs_of(request, request.key), request.show_error
 
     def read(transaction: Transaction) -> dict[str, Any] | None:
         task = timeline_of(which, shown, runs, show_error, transaction)
+        task = task or timeline_in_table(table, which, show_error, transaction)
         task = task or ended_timeline(past, which, shown, show_error, transaction)
         [(now,)] = transaction.execute("select {wall}")
         return task and task | {"now": now / SECOND}
