@@ -5,6 +5,8 @@ import signal
 from functools import partial
 
 from tests.fronts.django_app.projects import (
+    DONE,
+    ONE_WORKER,
     finished,
     is_alive,
     outcome,
@@ -13,8 +15,6 @@ from tests.fronts.django_app.projects import (
 )
 from tests.promises import Promise
 
-DONE = ("SUCCESSFUL", 1, [])
-ONE_WORKER = {"default": {"per_host": 1}}
 SLOW_MODULE = """
 import os
 from shop import jobs

@@ -14,7 +14,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import django
-from django.db import connection, transaction
+from django.db import DatabaseError, connection, transaction
 from django.utils import timezone, translation
 
 from clusterkit import Rejected, RetryAfter
@@ -137,6 +137,20 @@ def use_as_key(key):
 @task
 def chain():
     return echo.enqueue("child").id
+
+
+@task
+def work(name, seconds=0, then=None):
+    note("begin", name)
+    time.sleep(seconds)
+    while then:
+        try:
+            work.enqueue(then)
+            break
+        except DatabaseError:  # the task outlasts an outage
+            connection.close()
+            time.sleep(0.1)
+    note("end", name)
 
 
 @task

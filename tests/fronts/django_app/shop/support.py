@@ -6,7 +6,7 @@ from uuid import uuid4
 from asgiref.sync import async_to_sync
 from django.core import checks
 from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
-from django.db import connection
+from django.db import connection, transaction
 from django.test import override_settings
 
 
@@ -68,3 +68,9 @@ def add_finished(count, when):
     TaskRecord.objects.bulk_create(
         TaskRecord(id=uuid4(), finished_at=when, **fields) for _ in range(count)
     )
+
+
+def enqueue_each(task, names, *args):
+    """Enqueue a batch in one transaction, and return its ids."""
+    with transaction.atomic():
+        return [task.enqueue(name, *args).id for name in names]

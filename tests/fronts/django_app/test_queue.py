@@ -1,0 +1,256 @@
+"""The table of records as a queue, with real workers on real databases."""
+
+import json
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tests.fronts.django_app.projects import (
+    DONE,
+    ONE_WORKER,
+    finished,
+    is_alive,
+    outcome,
+    starts,
+    status,
+    tasks_with,
+    until,
+    wait_until_it_works,
+)
+from tests.promises import Promise
+
+DAY = timedelta(days=1)
+
+
+def enqueue_each(shop, task, names):
+    return shop.module("shop.support").enqueue_each(task, [*names])
+
+
+def keys(tasks):
+    return [task["key"] for task in tasks]
+
+
+@Promise("django-task-order")
+def test_tasks_start_by_priority_and_then_as_they_became_due(new_project, store_url):
+    shop = new_project(store_url, ONE_WORKER).migrate()
+    shop.host()
+    mail, now = shop.jobs.mail, datetime.now(UTC)
+    # Behind a future task of a higher priority, PostgreSQL uses another statement.
+    for future_priority in -100, 100:
+        shop.write("notes", "")
+        mail.using(priority=future_priority, run_after=now + DAY).enqueue("future")
+        with shop.module("django.db.transaction").atomic():
+            last = mail.using(priority=-100).enqueue("low")
+            enqueue_each(shop, mail, range(3))
+            mail.using(run_after=now - DAY).enqueue("past")
+            mail.using(priority=1).enqueue("high")
+            mail.using(priority=2).enqueue("higher")
+        finished(last)
+        assert [*starts(shop)] == ["higher", "high", 0, 1, 2, "past", "low"]
+
+
+@Promise("django-task-order")
+def test_a_locked_record_is_passed_over(new_project, postgres_url):
+    shop = new_project(postgres_url, ONE_WORKER).migrate()
+    locked, *_ = map(shop.jobs.mail.enqueue, ["locked", "second", "third"])
+    with shop.module("django.db.transaction").atomic():
+        shop.records.select_for_update().get(id=locked.id)
+        shop.host()
+        shop.begun("third")
+    assert (outcome(locked), [*starts(shop)]) == (DONE, ["second", "third", "locked"])
+
+
+def test_deleted_records_do_not_run_and_use_no_rate(new_project, store_url):
+    shop = new_project(store_url, {"default": {"rate": (2, 3600)}}).migrate()
+    ids = enqueue_each(shop, shop.jobs.mail, range(20))
+    shop.records.filter(id__in=ids[:-1]).delete()
+    shop.host()
+    shop.begun(19)
+    assert outcome(shop.jobs.mail.enqueue("next")) == DONE
+    assert starts(shop) == {19: 1, "next": 1}
+
+
+def test_a_task_whose_record_is_deleted_goes_on_until_a_cancel(new_project, store_url):
+    shop = new_project(store_url, {"default": {"per_host": 3}}).migrate()
+    names = "spared", "deleted", "kept"
+    ids = enqueue_each(shop, shop.jobs.hold, names)
+    shop.host("one")
+    workers = [shop.begun(name)["pid"] for name in names]
+    shop.records.filter(id__in=ids[:2]).delete()
+    wait_until_it_works(shop, two := shop.host("two"))
+    until(lambda: keys(shop.data(two, "tasks")["tasks"]) == sorted(ids))
+    assert all(map(is_alive, workers))
+    for key in ids[1:]:
+        shop.cli(two, "tasks", "cancel", "--of", f"tasks.default/{key}")
+    until(lambda: not any(map(is_alive, workers[1:])))
+    shop.release()
+    until(lambda: not shop.data(two, "tasks")["tasks"])
+    assert [note["name"] for note in shop.notes("end")] == ["spared"]
+    assert shop.records.filter(id__in=ids).get().status == "FAILED"
+
+
+def test_a_second_miss_puts_off_the_tasks_that_missed_alike(new_project, store_url):
+    shop = new_project(store_url).migrate()
+    host = shop.host()  # on SQLite, its first slot adds the table of pauses
+    wait_until_it_works(shop, host)
+    host.terminate(), host.wait(60)
+    table, attempt, options = (
+        shop.module(f"clusterkit.django.{it}") for it in ("table", "attempt", "options")
+    )
+    queue = options.read_queues()["tasks.default"].name
+
+    def miss(error="gone"):
+        attempt.save_miss(table.claim_next(queue, "one 1/1"), ImportError(error))
+
+    def column(name):
+        return [getattr(shop.records.get(id=key), name) for key in ids]
+
+    ids = enqueue_each(shop, shop.jobs.mail, range(4))
+    ids += [shop.jobs.echo.enqueue().id, shop.jobs.mail.enqueue("untried").id]
+    for error in "gone", "gone", "gone", "another error", "gone":
+        miss(error)
+    assert column("misses") == [1, 1, 1, 1, 1, None]
+    shop.records.update(due=1)
+    miss()
+    assert column("misses") == [2, 2, 2, 1, 1, None]
+    assert [due > 1 for due in column("due")] == [True] * 3 + [False] * 3
+    assert column("worker_ids") == ["[]"] * 6
+
+
+def test_commands_list_retry_and_cancel_the_records(new_project, store_url):
+    shop = new_project(store_url, ["default", "mail", "unserved"]).migrate()
+    jobs = shop.jobs
+    failed, pausing = jobs.flaky.enqueue(1), jobs.postpone.enqueue(1, 3600)
+    jobs.echo.using(queue_name="unserved").enqueue()
+    shop.configure(TASKS=tasks_with(["default", "mail"]))
+    host = shop.host()
+    finished(failed), until(lambda: status(pausing) == "READY" and pausing.attempts)
+    shop.cli(host, "limits", "pause", "tasks.mail", "--yes")
+    batch = enqueue_each(shop, jobs.mail.using(queue_name="mail"), range(120))
+
+    limits = {it["name"]: it for it in shop.data(host, "limits")["limits"]}
+    mail, unserved = limits["tasks.mail"], limits["tasks.unserved"]
+    assert (mail["waiting"], mail["paused"], mail["stalled"]) == (120, True, 0)
+    assert (unserved["waiting"], unserved["stalled"] > 0) == (1, True)
+
+    pages = [shop.data(host, "tasks", "--limit", "50")]
+    while after := pages[-1]["after"]:
+        pages.append(shop.data(host, "tasks", "--limit", "50", "--after", after))
+    every = [pausing.id, *sorted(batch)]
+    assert [keys(it["tasks"]) for it in pages] == [
+        every[:50],
+        every[50:100],
+        every[100:],
+    ]
+    groups = shop.data(host, "tasks", "groups")["groups"]
+    assert sorted(group["count"] for group in groups) == [1, 1, 120]
+
+    assert "120" in shop.cli(
+        host, "tasks", "cancel", "--of", "tasks.mail", "--all", "-y"
+    )
+    assert shop.records.filter(queue_name="mail", status="FAILED").count() == 120
+    listed = shop.data(host, "tasks", "--failed")
+    assert (keys(listed["tasks"]), keys(listed["outcomes"])) == (
+        [pausing.id],
+        [failed.id],
+    )
+    assert "OSError: no route" in str(listed["outcomes"])
+
+    shop.cli(host, "tasks", "retry", "--of", "tasks.default")
+    assert outcome(pausing) == ("SUCCESSFUL", 2, ["RetryAfter"])
+    assert shop.records.filter(id__in=batch[:2]).retry() == 2
+    shop.cli(host, "limits", "resume", "tasks.mail")
+    until(lambda: shop.unfinished() == 1)
+    assert starts(shop) == {0: 1, 1: 1}
+
+
+def test_a_cancel_of_all_counts_a_record_that_was_locked(new_project, postgres_url):
+    shop = new_project(postgres_url).migrate()
+    later = shop.jobs.mail.using(run_after=datetime.now(UTC) + DAY)
+    ids, host = enqueue_each(shop, later, range(17)), shop.host()
+    words = "tasks", "cancel", "--of", "tasks.default", "--all", "--yes"
+    with shop.module("django.db.transaction").atomic():
+        shop.records.select_for_update().get(id=min(ids))
+        command = shop.spawn("cancel", "clusterkit", "-p", host.port, *words)
+        until(lambda: shop.unfinished() == 1)
+    assert (command.wait(60), shop.unfinished()) == (0, 0)
+    assert '"changed": 17}' in shop.read("cancel.log")
+
+
+@pytest.mark.parametrize("lost", ["answer", "worker"])
+def test_a_fault_after_any_write_runs_each_task_once(new_project, postgres_url, lost):
+    """A new worker writes three times for its first task, and twice for its second."""
+    queues = {f"queue{n}": {"per_host": 1} for n in range(5)}
+    shop = new_project(postgres_url, queues | ONE_WORKER).migrate()
+    shop.write("settings.py", f"{shop.read('settings.py')}\nimport shop.faults")
+    shop.host()
+    for writes, queue in enumerate(queues):
+        shop.write("faults", json.dumps([None] * writes + [lost]))
+        enqueue_each(shop, shop.jobs.mail.using(queue_name=queue), "abc")
+        until(lambda: not shop.unfinished())
+        assert shop.read("faults") == "[]"
+    assert starts(shop) == dict.fromkeys("abc", 5)
+    assert shop.records.filter(status="SUCCESSFUL").count() == 15
+
+
+def test_an_assumed_role_needs_the_pauses_and_its_login_no_records(
+    new_project, postgres
+):
+    shop = new_project(postgres.fresh_url(), ONE_WORKER).migrate()
+    role, login = postgres.fresh_name(), postgres.fresh_name()
+    shop.query(f"""create role {role}; create role {login} login noinherit in role {role};
+        grant all on all tables in schema public to {login};
+        grant all on all sequences in schema public to {login};
+        revoke all on clusterkit_taskrecord from {login};
+        grant all on clusterkit_taskrecord to {role}""")
+    shop.settings["DATABASES"]["default"] |= {
+        "USER": login,
+        "OPTIONS": {"assume_role": role},
+    }
+    shop.configure()
+    remedy = f"grant select on ck_limit_pause to {role}"
+    words = "run", "one", "--host", "127.0.0.1", "--port", "0"
+    assert remedy in shop.manage("clusterkit", *words, status=2)
+    shop.query(remedy)
+    long, behind = shop.jobs.hold.enqueue("long"), shop.jobs.echo.enqueue()
+    host = shop.host()
+    shop.begun("long")
+    assert [it["waiting"] for it in shop.data(host, "limits")["limits"]] == [1]
+    shop.cli(host, "tasks", "cancel", "--of", f"tasks.default/{long.id}")
+    assert (outcome(behind), status(long)) == (DONE, "FAILED")
+    assert "permission denied" not in shop.read("one.log")
+
+
+def test_each_task_runs_once_behind_a_pooler_with_serializable_transactions(
+    new_project, postgres, pgbouncer
+):
+    shop = new_project(pgbouncer.fresh_url(), {"default": {"per_host": 2}})
+    name = shop.settings["DATABASES"]["default"]["NAME"]
+    postgres.execute(
+        f"alter database {name} set default_transaction_isolation = serializable"
+    )
+    cancelled, _ = enqueue_each(shop.migrate(), shop.jobs.hold, ["cancelled", "killed"])
+    one = shop.host("one")
+    workers = [shop.begun(name)["pid"] for name in ("cancelled", "killed")]
+    wait_until_it_works(shop, two := shop.host("two"))
+    shop.cli(two, "tasks", "cancel", "--of", f"tasks.default/{cancelled}")
+    until(lambda: not is_alive(workers[0]))
+    one.kill(), one.wait()
+    until(lambda: not is_alive(workers[1]))
+    shop.release()
+    shop.host("three")
+    enqueue_each(shop, shop.jobs.mail, range(300))
+    until(lambda: len(shop.notes("begin")) >= 303 and not shop.unfinished())
+    assert starts(shop) == dict.fromkeys([*range(300), "cancelled"], 1) | {"killed": 2}
+
+
+def test_views_can_write_to_sqlite_while_a_backlog_is_worked_off(new_project):
+    shop = new_project()
+    del shop.settings["DATABASES"]["default"]["OPTIONS"]["timeout"]
+    shop.configure()
+    enqueue_each(shop.migrate(), shop.jobs.mail, range(2000))
+    shop.host()
+    orders = shop.module("shop.models").Order.objects
+    until(lambda: orders.create() and not shop.unfinished())
+    assert starts(shop) == dict.fromkeys(range(2000), 1)
+    assert "store_down" not in shop.read("one.log")
