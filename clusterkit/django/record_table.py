@@ -66,8 +66,9 @@ class RecordTable:
         conditions = {
             "id = :id" if which.key else "id >= :id": True,
             "status = 'FAILED'": which.has_failed,
-            "finished_at is null and due is not null": not which.has_failed,
-            "status in ('READY', 'RUNNING')": not which.has_failed,
+            # This only selects an index. The failing records have a smaller one.
+            "finished_at is null": not (which.has_failed or which.is_failing),
+            "status in ('READY', 'RUNNING') and due is not null": not which.has_failed,
             "problem is not null": which.has_failed or which.is_failing,
             "claim is not null": which.is_running,
             "claim is null and due <= {wall}": which.is_due,

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
-
-from clusterkit.django.database import like_a_request
+from django import db
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -20,14 +20,19 @@ _UNLIMITED: Final = trio.CapacityLimiter(inf)
 
 async def in_thread(function: Callable[..., T], *args: Any) -> T:
     """Call a function that makes a few queries on Django's connection."""
-    work = like_a_request()(function)
-    return await trio.to_thread.run_sync(
-        work, *args, abandon_on_cancel=True, limiter=_FEW
-    )
+    return await _run(_FEW, partial(function, *args))
 
 
-async def in_own_thread(work: Callable[..., T], *args: Any) -> T:
+async def in_own_thread(function: Callable[..., T], *args: Any) -> T:
     """Call a function that may take hours, so that no other call must wait for it."""
-    return await trio.to_thread.run_sync(
-        work, *args, abandon_on_cancel=True, limiter=_UNLIMITED
-    )
+    return await _run(_UNLIMITED, partial(function, *args))
+
+
+async def _run(limiter: trio.CapacityLimiter, function: Callable[[], T]) -> T:
+    def work() -> T:
+        try:
+            return function()
+        finally:
+            db.connections.close_all()  # trio ends idle threads, which would leak them
+
+    return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=limiter)
