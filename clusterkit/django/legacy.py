@@ -86,7 +86,7 @@ class QueuedTask(DurableEntity[None]):
 
     async def _move(self) -> None:
         try:
-            if await _Batch.move(self.key):
+            if await _MoveBatch.move(self.key):
                 return
             former_host = ""
             while host := await in_thread(_move_one, self.key, former_host):
@@ -111,13 +111,13 @@ class QueuedTask(DurableEntity[None]):
         return self.name.partition("/")[0]
 
 
-class _Batch:
+class _MoveBatch:
     """Records that move in one write. The saga that has opened a batch also writes it.
 
     One by one, the moves would lag behind the posts, and their sagas would fill the memory.
     """
 
-    _open: ClassVar[_Batch | None] = None
+    _open: ClassVar[_MoveBatch | None] = None
     _writing: Final = trio.Lock()
 
     def __init__(self) -> None:
@@ -151,8 +151,8 @@ class _Batch:
             self.done.set()
 
     def _close(self) -> None:
-        if _Batch._open is self:
-            _Batch._open = None
+        if _MoveBatch._open is self:
+            _MoveBatch._open = None
 
     def _update(self) -> set[str]:
         chosen, waits = (

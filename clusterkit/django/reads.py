@@ -14,7 +14,7 @@ from clusterkit.django.database import ROLE_VARIABLE, TABLE, database
 from clusterkit.django.options import QueueName, kind_of
 from clusterkit.django.table import FRONT, LEVELS, WAITS
 from clusterkit.store.dialect import AS_ROLE
-from clusterkit.store.task_table import Backlog
+from clusterkit.store.task_table import QueueBacklog
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -34,7 +34,7 @@ _CLAIMS: Final = f"select id, claim from {TABLE} where claim is not null"
 _PROGRESS: Final = f"select status, claim, worker_ids from {TABLE} where id = :id"
 
 
-class Progress(NamedTuple):
+class TaskProgress(NamedTuple):
     """A record's status and claim, and the number of its attempts."""
 
     status: str
@@ -51,7 +51,7 @@ def read(transaction: Transaction, sql: str, **values: object) -> list[Row]:
 
 def count_due(
     asked: list[tuple[QueueName, int]], transaction: Transaction
-) -> list[Backlog]:
+) -> list[QueueBacklog]:
     """Return the backlogs of some queues, in one statement.
 
     Each queue comes with the number at which the count of one priority may stop.
@@ -61,7 +61,9 @@ def count_due(
         values |= {f"backend{n}": queue.backend, f"name{n}": queue.name}
     queues = ", ".join(f"(:backend{n}, :name{n})" for n in range(len(asked)))
     rows = read(transaction, _DUE.replace("(:backend, :name)", queues), **values)
-    found = {(alias, name): Backlog(int(n), due or 0) for alias, name, n, due in rows}
+    found = {
+        (alias, name): QueueBacklog(int(n), due or 0) for alias, name, n, due in rows
+    }
     return [found[queue.backend, queue.name] for queue, _ in asked]
 
 
@@ -80,10 +82,10 @@ def read_claims(transaction: Transaction) -> dict[str, str]:
     return {str(UUID(str(key))): claim for key, claim in read(transaction, _CLAIMS)}
 
 
-def read_progress(id: str, transaction: Transaction) -> Progress | None:
+def read_progress(id: str, transaction: Transaction) -> TaskProgress | None:
     """Return how far a task has come; None if its record was deleted."""
     for status, claim, hosts in read(transaction, _PROGRESS, id=UUID(id).hex):
-        return Progress(status, claim, len(json.loads(hosts)))
+        return TaskProgress(status, claim, len(json.loads(hosts)))
     return None
 
 

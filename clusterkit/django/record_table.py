@@ -18,7 +18,7 @@ from clusterkit.django.reads import count_due, queues_in_use, read
 from clusterkit.django.table import HELD, OF_QUEUE, due_at, is_locked
 from clusterkit.django.threads import in_thread
 from clusterkit.errors import StoreDown
-from clusterkit.store.task_table import Backlog, TableFilter, TableTask
+from clusterkit.store.task_table import QueueBacklog, TableFilter, TableTask
 
 if TYPE_CHECKING:
     from clusterkit import ClusterNode
@@ -41,7 +41,7 @@ class RecordTable:
         self._pools, self.kinds = pools, pools.keys()
         self.host = attach_table(node, self)
 
-    def backlogs(self, transaction: Transaction) -> dict[str, Backlog]:
+    def backlogs(self, transaction: Transaction) -> dict[str, QueueBacklog]:
         """Count the due records of each queue."""
         return {
             queue.kind: backlog

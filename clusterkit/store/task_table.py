@@ -21,7 +21,7 @@ NO_TASK: Final = 0
 """The key and the task id with which a table's workers wait for a limit. No saga has this id."""
 
 
-class Backlog(NamedTuple):
+class QueueBacklog(NamedTuple):
     """How many tasks of a queue are due and wait for a worker, and when the first was due."""
 
     waiting: int
@@ -36,7 +36,7 @@ class TableFilter(NamedTuple):
         start: The lowest key.
         is_failing: Whether the last try must have failed.
         is_running: Whether a worker must have the task.
-        is_due: Whether the task must be part of the `Backlog`.
+        is_due: Whether the task must be part of the `QueueBacklog`.
     """
 
     kind: str
@@ -78,7 +78,7 @@ class TaskTable(Protocol):
     def kinds(self) -> Collection[str]:
         """The queues that this host has."""
 
-    def backlogs(self, transaction: Transaction) -> dict[str, Backlog]:
+    def backlogs(self, transaction: Transaction) -> dict[str, QueueBacklog]:
         """Return each queue that has due tasks, even if this host lacks that queue."""
 
     def count_held(self, kind: str, transaction: Transaction) -> int:

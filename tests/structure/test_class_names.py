@@ -25,6 +25,7 @@ SHARED = {
     "Migration": [
         "django/migrations/0001_initial.py",
         "django/migrations/0002_store.py",
+        "django/migrations/0003_queue.py",
         "store/migrations.py",
     ],
     # The model is public, and the other class is internal.

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import trio
 
-from clusterkit.django.protocol import CALLING, RETURNED, Attempt
+from clusterkit.django.protocol import CALLING, RETURNED, TaskAttempt
 from clusterkit.django.worker import TaskWorker
 from clusterkit.django.worker_process import WorkerProcess
 from tests.fronts.django_app.projects import API
@@ -57,7 +57,7 @@ class Worker(WorkerProcess):
             elif text == RETURNED:
                 self.has_returned = True
             else:
-                self.attempt = Attempt(*json.loads(text))
+                self.attempt = TaskAttempt(*json.loads(text))
 
         async def serve():
             inside = Inside(mark, self._imported)
