@@ -35,7 +35,7 @@ _READ: Final = "select key, stamp, value from ck_state where kind = '_pulse'"
 _FORGET: Final = "delete from ck_state where kind = '_pulse' and stamp < {wall} - :age"
 
 
-@dataclass
+@dataclass(slots=True)
 class _LastBeat:
     """The last beat of another owner, and how many beats that owner has missed since."""
 
