@@ -20,6 +20,22 @@ from tests.fronts.django_app.projects import (
 from tests.promises import Promise
 
 DAY = timedelta(days=1)
+OWN_LIMIT = """
+import trio
+from clusterkit import DurableEntity, Limit, TaskRun, saga
+async def work() -> None:
+    await trio.sleep_forever()
+class Own(DurableEntity[None], kind="own"):
+    @saga(public=True)
+    async def go(self, run: TaskRun) -> None:
+        await run.step("work", work, limit=Limit("own", concurrency=1))
+"""
+SET_ROLE = """
+from django.db.backends.signals import connection_created
+def set_role(connection, **_):
+    connection.cursor().execute("set role {}")
+connection_created.connect(set_role)
+"""
 
 
 def enqueue_each(shop, task, names):
@@ -193,8 +209,9 @@ def test_a_fault_after_any_write_runs_each_task_once(new_project, postgres_url, 
     assert shop.records.filter(status="SUCCESSFUL").count() == 15
 
 
+@pytest.mark.parametrize("by", ["option", "signal"])
 def test_an_assumed_role_needs_the_pauses_and_its_login_no_records(
-    new_project, postgres
+    new_project, postgres, by
 ):
     shop = new_project(postgres.fresh_url(), ONE_WORKER).migrate()
     role, login = postgres.fresh_name(), postgres.fresh_name()
@@ -205,9 +222,11 @@ def test_an_assumed_role_needs_the_pauses_and_its_login_no_records(
         grant all on clusterkit_taskrecord to {role}""")
     shop.settings["DATABASES"]["default"] |= {
         "USER": login,
-        "OPTIONS": {"assume_role": role},
+        "OPTIONS": {"assume_role": role} if by == "option" else {},
     }
     shop.configure()
+    if by == "signal":
+        shop.write("settings.py", shop.read("settings.py") + SET_ROLE.format(role))
     remedy = f"grant select on ck_limit_pause to {role}"
     words = "run", "one", "--host", "127.0.0.1", "--port", "0"
     assert remedy in shop.manage("clusterkit", *words, status=2)
@@ -242,6 +261,8 @@ def test_each_task_runs_once_behind_a_pooler_with_serializable_transactions(
     enqueue_each(shop, shop.jobs.mail, range(300))
     until(lambda: len(shop.notes("begin")) >= 303 and not shop.unfinished())
     assert starts(shop) == dict.fromkeys([*range(300), "cancelled"], 1) | {"killed": 2}
+    for name in "two", "three":
+        assert "task_record_waits" not in shop.read(f"{name}.log")
 
 
 def test_views_can_write_to_sqlite_while_a_backlog_is_worked_off(new_project):
@@ -254,3 +275,71 @@ def test_views_can_write_to_sqlite_while_a_backlog_is_worked_off(new_project):
     until(lambda: orders.create() and not shop.unfinished())
     assert starts(shop) == dict.fromkeys(range(2000), 1)
     assert "store_down" not in shop.read("one.log")
+
+
+def test_another_writer_fails_no_enqueue_on_sqlite_without_options(new_project):
+    shop = new_project()
+    del shop.settings["DATABASES"]["default"]["OPTIONS"]
+    shop.configure()
+    shop.migrate().module("shop.support").enqueue_beside_a_writer(shop.jobs.echo)
+    assert shop.stored() == 1
+
+
+def test_a_role_that_may_only_insert_records_can_enqueue(new_project, postgres):
+    shop, role = new_project(postgres.fresh_url()).migrate(), postgres.fresh_name()
+    shop.query(f"""create role {role}; grant insert on clusterkit_taskrecord to {role};
+        set role {role}""")
+    assert shop.jobs.echo.enqueue().status == "READY"
+
+
+def test_a_prepared_enqueue_outlasts_both_migrations(new_project, postgres_url):
+    shop = new_project(postgres_url)
+    options = {"server_side_binding": True, "prepare_threshold": 1}
+    shop.settings["DATABASES"]["default"]["OPTIONS"] = options
+    shop.configure()
+    enqueue_each(shop.migrate(), shop.jobs.mail, range(3))
+    for target in "0002", "0003":
+        assert shop.query("select 1 from pg_prepared_statements")
+        shop.manage("migrate", "clusterkit", target)
+        enqueue_each(shop, shop.jobs.mail, range(3))
+    assert (shop.records.count(), shop.records.filter(due=None).count()) == (9, 6)
+
+
+def test_the_pause_of_another_limit_does_not_read_the_records(
+    new_project, postgres_url
+):
+    shop = new_project(postgres_url).migrate()
+    shop.write("own.py", OWN_LIMIT)
+    words = "run", "one", "--host", "127.0.0.1", "--port", "0", "--entity", "own:Own"
+    host = shop.host(words=words)
+    shop.cli(host, "cast", "own/1", "go")
+    until(lambda: shop.query("select 1 from ck_wait"))
+    shop.call_command("migrate", "clusterkit", "0002")  # so that such a read fails
+    shop.cli(host, "limits", "pause", "own")
+    assert shop.query("select 1 from ck_limit_pause")
+
+
+@pytest.mark.parametrize("runner", ["in_thread", "in_own_thread"])
+def test_a_thread_of_a_host_keeps_no_connection(idle, runner):
+    run = getattr(idle.module("clusterkit.django.threads"), runner)
+    connect = idle.module("shop.support").connect_without_max_age
+    assert idle.module("trio").run(run, connect).connection is None
+
+
+def test_a_miss_does_not_scan_the_failing_records_for_each_task(
+    new_project, postgres_url
+):
+    """Before a bad deploy, the statistics say that no record has a problem."""
+    shop = new_project(postgres_url).migrate()
+    shop.module("shop.support").add_finished(3000, None)
+    shop.query("alter table clusterkit_taskrecord set (autovacuum_enabled = off)")
+    shop.records.update(status="READY", due=1, queue_name="default", path="gone.job")
+    shop.query("analyze clusterkit_taskrecord")
+    shop.records.update(problem="gone", misses=1)
+    record = shop.records.first()
+    sql = "select pg_stat_get_xact_numscans('clusterkit_task_failing'::regclass)"
+    with shop.module("django.db.transaction").atomic():
+        before = shop.query(sql)
+        shop.module("clusterkit.django.table").put_off_alike(record, 1)
+        assert shop.query(sql) == before
+    assert shop.records.filter(misses=2).count() == 200

@@ -1,12 +1,14 @@
 """What the tests need inside the project, beside its tasks."""
 
+import sqlite3
+from contextlib import closing, suppress
 from threading import Thread
 from uuid import uuid4
 
 from asgiref.sync import async_to_sync
 from django.core import checks
 from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 from django.test import override_settings
 
 
@@ -74,3 +76,24 @@ def enqueue_each(task, names, *args):
     """Enqueue a batch in one transaction, and return its ids."""
     with transaction.atomic():
         return [task.enqueue(name, *args).id for name in names]
+
+
+def enqueue_beside_a_writer(task):
+    """Let another connection to SQLite try to write before each statement of an enqueue."""
+
+    def write_first(execute, *args):
+        with suppress(sqlite3.OperationalError):  # the enqueue has the lock
+            other.execute("pragma user_version = 1")
+        return execute(*args)
+
+    with closing(sqlite3.connect(connection.settings_dict["NAME"], timeout=0)) as other:
+        other.execute("pragma journal_mode = wal").fetchall()
+        with connection.execute_wrapper(write_first):
+            task.enqueue()
+
+
+def connect_without_max_age():
+    """Open and return this thread's connection, as if `CONN_MAX_AGE` were None."""
+    connection.ensure_connection()
+    connection.close_at = None
+    return connections["default"]

@@ -106,13 +106,14 @@ class Shop:
         self._replace_surroundings()
         self._connect()
 
-    async def host(self, name="one", queue=None, **options):
+    async def host(self, name="one", queue=None, actors=(), **options):
         """Start a host of the queue `default`, which has the options `queue`."""
         queues = {"default": {"per_host": 1} | (queue or {})}
         self._patch.setattr(settings, "TASKS", tasks_with(queues))
         transport = self.sim.network.host(name)
         host = self.hosts[name] = Host(name, self, transport, pools.__wrapped__())
-        options |= {"actors": {ACTOR: HostActor}, "entities": {KIND: QueuedTask}}
+        actors = {ACTOR: HostActor, **dict(actors)}
+        options |= {"actors": actors, "entities": {KIND: QueuedTask}}
         token = HOST.set(host)
         try:
             return await self.sim.start(
@@ -193,6 +194,9 @@ class Shop:
             "pool.ThreadPoolExecutor": Mock(),  # it only sends signals
             "pool.atexit": Mock(),
             "actor.pools": lambda: HOST.get().pools,
+            "legacy.pools": lambda: HOST.get().pools,
+            "attempt.sleep": threads.sleep,
+            "table.sleep": threads.sleep,
             "attempt._RANDOM": rng,
             "backend.uuid4": lambda: UUID(int=rng.getrandbits(128)),
         }

@@ -95,3 +95,45 @@ async def test_the_dashboard_groups_the_records_and_repairs_a_group(shop):
         answer = await ask("repair_group", action=action, group=group, tasks=named)
         assert answer == {"changed": len(names), "failures": []}
     assert await shop.finish() == {"SUCCESSFUL": 2, "FAILED": 4}
+
+
+@in_shop
+async def test_the_dashboard_shows_retries_and_cancels_one_task(shop):
+    def ask(operation, name, id=1, **arguments):
+        return request(node, operation, f"{KIND}/{shop.ids[name]}", id=id, **arguments)
+
+    shop.errors = {"failed": OSError("no route"), "pausing": RetryAfter(DAY)}
+    for name in shop.errors:
+        shop.enqueue(name)
+    shop.enqueue("long", inf)
+    node = await shop.host(queue={"per_host": 2})
+    await trio.sleep(3)
+    assert "no route" in str(await ask("timeline", "failed"))
+    for name in "pausing", "long":
+        [step] = (await ask("timeline", name))["steps"]
+        assert step["name"].endswith("workers.job")
+    assert not await ask("timeline", "long", id=2)
+    assert not await ask("repair_task", "long", id=2, action="cancel")
+    shop.errors.clear()
+    for name, action in ("pausing", "retry"), ("long", "cancel"):
+        assert await ask("repair_task", name, action=action)
+    assert await shop.finish() == {"SUCCESSFUL": 1, "FAILED": 2}
+    assert not await ask("repair_task", "pausing", action="cancel")
+    assert not shop.running()
+
+
+@in_shop
+async def test_a_retry_of_an_old_failure_joins_the_end_and_is_not_old(shop):
+    shop.enqueue("old")
+    records().update(status="FAILED")
+    await shop.sim.skip(DAY)
+    shop.enqueue("long", inf, priority=1)
+    shop.enqueue("fresh")
+    await shop.host()
+    await until(shop.begun)
+    shop.row("old").retry()
+    await until(lambda: shop.metric("limit_waiting") == 2)
+    assert shop.metric("limit_oldest_seconds") < 60
+    shop.release("long")
+    await shop.finish()
+    assert shop.begun() == ["long", "fresh", "old"]

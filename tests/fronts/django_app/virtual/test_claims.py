@@ -1,13 +1,14 @@
 """When a task loses its claim and starts again, and what becomes of its old attempt."""
 
 from math import inf
+from unittest.mock import Mock
 
 import pytest
 import trio
 from django.db import OperationalError
 
 from clusterkit import RetryAfter
-from clusterkit.django.database import records
+from clusterkit.django.database import records, retry_query
 from tests.fronts.django_app.virtual import threads
 from tests.fronts.django_app.virtual.shops import DAY, in_shop, until
 from tests.promises import Promise
@@ -212,3 +213,13 @@ async def test_a_failed_record_that_is_set_to_ready_waits_for_retry(shop):
     assert shop.begun() == ["mail"]
     records().retry()
     assert (await shop.finish(), shop.begun()) == ({"SUCCESSFUL": 1}, ["mail"] * 2)
+
+
+@in_shop
+async def test_conflicts_of_serializable_claims_are_not_logged(shop, caplog):
+    conflict = OperationalError("could not serialize access")
+    conflict.__cause__ = Exception()
+    conflict.__cause__.sqlstate = "40001"
+    query, before = Mock(side_effect=[conflict] * 3 + ["claimed"]), shop.sim.wall()
+    assert await threads.run_sync(retry_query, query) == "claimed"
+    assert (caplog.text, shop.sim.wall()) == ("", before)

@@ -6,9 +6,11 @@ from math import inf
 import pytest
 import trio
 
-from clusterkit import Config, Limit
+from clusterkit import Config, GenServer, Limit
 from clusterkit.django.database import records
+from clusterkit.django.results import task_of
 from tests.fronts.django_app.virtual.shops import DAY, KIND, in_shop, until
+from tests.fronts.django_app.virtual.threads import HOST
 from tests.promises import Promise
 
 
@@ -171,3 +173,32 @@ async def test_a_shutdown_waits_for_a_day_and_no_longer(shop):
     assert shop.running() == [("long", "one")]
     await until(lambda: not shop.sim.nodes, 3)
     assert not shop.running()
+
+
+class SlowStart(GenServer):
+    async def init(self):
+        await trio.sleep(4)
+
+
+@in_shop
+async def test_a_host_claims_nothing_until_all_its_actors_have_started(shop):
+    shop.enqueue("first")
+    await shop.host(actors={"slow": SlowStart})
+    assert not shop.begun()
+    assert await shop.finish() == {"SUCCESSFUL": 1}
+
+
+@in_shop
+async def test_a_host_that_lacks_a_function_leaves_no_other_idle(shop, monkeypatch):
+    def import_task(record):
+        if HOST.get().name == "stale":
+            raise ImportError("an invented error")
+        return task_of(record)
+
+    monkeypatch.setattr("clusterkit.django.worker.task_of", import_task)
+    shop.enqueue_many(30, 1)
+    await shop.host("one", {"per_host": 2})
+    await until(shop.begun)
+    await shop.host("stale")
+    await until(lambda: len(shop.runs) >= 20, 10)
+    assert records().filter(problem__contains="ImportError").exists()
