@@ -17,6 +17,7 @@ from types import new_class
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import trio
+from django.db import transaction
 from django.db.migrations.loader import MigrationLoader
 from django.db.models import BigIntegerField, Case, Q, When
 
@@ -155,13 +156,14 @@ class _MoveBatch:
             _MoveBatch._open = None
 
     def _update(self) -> set[str]:
-        chosen, waits = (
-            records().filter(id__in=self.unmoved),
-            Q(status="READY", due=None),
-        )
+        chosen = records().filter(id__in=self.unmoved)
+        waits = Q(status="READY", due=None)
         found = chosen.filter(waits).only("run_after", "enqueued_at")
         dues = (When(id=record.id, then=_first_due(record)) for record in found)
-        chosen.filter(waits).update(due=Case(*dues, output_field=BigIntegerField()))
+        due = Case(*dues, output_field=BigIntegerField())
+        free = chosen.filter(waits).select_for_update(skip_locked=True, no_key=True)
+        with transaction.atomic(chosen.db):
+            records().filter(id__in=free.values("id")).update(due=due)
         rest = chosen.filter(waits | Q(status="RUNNING"))
         return {*map(str, rest.values_list("id", flat=True))}
 

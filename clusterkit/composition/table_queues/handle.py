@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, Literal
 
@@ -53,7 +53,8 @@ class QueueSlot:
         """Note that a task has begun."""
         if not self.is_used:
             self.is_used = True
-            self._token.run_sync_soon(self._slot.start)
+            with suppress(trio.RunFinishedError):  # a shutdown has not waited
+                self._token.run_sync_soon(self._slot.start)
 
 
 class QueueHandle:

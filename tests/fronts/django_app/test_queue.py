@@ -319,9 +319,8 @@ def test_the_pause_of_another_limit_does_not_read_the_records(
     assert shop.query("select 1 from ck_limit_pause")
 
 
-@pytest.mark.parametrize("runner", ["in_thread", "in_own_thread"])
-def test_a_thread_of_a_host_keeps_no_connection(idle, runner):
-    run = getattr(idle.module("clusterkit.django.threads"), runner)
+def test_the_thread_of_a_shift_keeps_no_connection(idle):
+    run = idle.module("clusterkit.django.threads").in_own_thread
     connect = idle.module("shop.support").connect_without_max_age
     assert idle.module("trio").run(run, connect).connection is None
 
@@ -343,3 +342,40 @@ def test_a_miss_does_not_scan_the_failing_records_for_each_task(
         shop.module("clusterkit.django.table").put_off_alike(record, 1)
         assert shop.query(sql) == before
     assert shop.records.filter(misses=2).count() == 200
+
+
+def test_a_reload_lets_a_running_task_finish(new_project):
+    shop = new_project().migrate()
+    result = shop.jobs.hold.enqueue("long")
+    host = shop.spawn("one", "clusterkit", "run", "one", "--port", "0", "--reload")
+    shop.begun("long")
+    shop.configure(EDITED=True)
+    until(
+        lambda: (
+            not shop.query("select 1 from ck_state where kind = '_host' and key > ''")
+        )
+    )
+    shop.manage("check")  # a host that does not wait would exit meanwhile
+    shop.release()
+    assert outcome(result) == DONE
+    host.terminate(), host.wait()
+
+
+def test_a_snapshot_from_before_a_rollback_can_enqueue(new_project, postgres_url):
+    shop = new_project(postgres_url).migrate()
+    with shop.module("django.db.transaction").atomic():
+        shop.query("set transaction isolation level repeatable read; select 1")
+        shop.manage("migrate", "clusterkit", "0002")
+        shop.jobs.echo.enqueue()
+    assert len(shop.query("select 1 from ck_post")) == 1
+
+
+def test_a_locked_record_holds_up_no_other_takeover(new_project, postgres_url):
+    shop = new_project(postgres_url).migrate()
+    enqueue_each(shop, shop.jobs.mail, range(20))
+    shop.call_command("migrate", "clusterkit", "0002")
+    with shop.migrate().module("django.db.transaction").atomic():
+        shop.records.select_for_update().first()
+        shop.host()
+        until(lambda: len(shop.notes("begin")) == 19)
+    until(lambda: not shop.unfinished())

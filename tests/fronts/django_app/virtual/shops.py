@@ -189,6 +189,8 @@ class Shop:
         rng = self.sim.generator("django")
         replacements = {
             "threads.trio": SimpleNamespace(to_thread=threads),
+            "threads._FEW": threads.InlineExecutor(),
+            "threads.ThreadPoolExecutor": lambda *_: threads.InlineExecutor(),
             "database.time": SimpleNamespace(sleep=threads.sleep, time=self.sim.wall),
             "pool.WorkerProcess": self._workers.Worker,
             "pool.ThreadPoolExecutor": Mock(),  # it only sends signals

@@ -202,3 +202,22 @@ async def test_a_host_that_lacks_a_function_leaves_no_other_idle(shop, monkeypat
     await shop.host("stale")
     await until(lambda: len(shop.runs) >= 20, 10)
     assert records().filter(problem__contains="ImportError").exists()
+
+
+@in_shop
+async def test_misses_beside_one_long_attempt_starve_no_lower_priority(
+    shop, monkeypatch
+):
+    def import_task(record):
+        if HOST.get().name == "stale" and record.priority == 0:
+            raise ImportError("an invented error")
+        return task_of(record)
+
+    monkeypatch.setattr("clusterkit.django.worker.task_of", import_task)
+    shop.enqueue_many(30, 3600)
+    await shop.host("one", {"per_host": 1})
+    await until(shop.begun)
+    shop.enqueue("humble")
+    records().filter(args__contains="humble").update(priority=-1)
+    await shop.host("stale", {"per_host": 1})
+    await until(lambda: "humble" in shop.begun(), 30)

@@ -1,5 +1,6 @@
 """Greenlets in place of threads, because virtual time would not wait for a thread."""
 
+from concurrent.futures import Executor, Future
 from contextvars import ContextVar, copy_context
 
 import trio
@@ -31,3 +32,12 @@ def wait(function, *args):
 
 def sleep(seconds):
     wait(trio.sleep, seconds)
+
+
+class InlineExecutor(Executor):
+    """Stays in the caller's greenlet."""
+
+    def submit(self, function, *args):
+        future = Future()
+        future.set_result(function(*args))
+        return future
