@@ -72,7 +72,13 @@ async def test_a_backlog_is_taken_over_in_a_few_writes(shop):
     migrate(back=True)
     migrate()
     writes = []
-    shop.after_write = lambda: writes.append(None)
+
+    def note_write(execute, sql, *args):
+        if sql.startswith("UPDATE"):  # the ORM's, and not a worker's
+            writes.append(sql)
+        return execute(sql, *args)
+
+    database().execute_wrappers.append(note_write)
     shop.store.latency(0.05)
     await shop.host()
     await until(lambda: not records().filter(due=None).exists())
