@@ -42,7 +42,7 @@ class Worker(WorkerProcess):
         self.process, self.returncode, self.is_cancelled = self, None, False
         self.tasks_run, self.has_begun = 0, False
         self.end_request()
-        self._scope, self._imported = trio.CancelScope(), set()
+        self._scope, self._imported = trio.CancelScope(), {}
         self._number = len(HOST.get().workers)
         HOST.get().workers.append(self)
 
