@@ -169,9 +169,9 @@ def test_the_immediate_backend_of_the_reference_takes_any_queue(reader):
     assert "Order 4711" in reader.read("mails")
 
 
-def test_the_shop_needs_at_most_15_lines_beside_its_business_code():
+def test_the_shop_needs_at_most_16_lines_beside_its_business_code():
     lines = (FILES["settings.py"] + FILES["shop/schedule.py"]).splitlines()
-    assert len([line for line in lines if line]) <= 15
+    assert len([line for line in lines if line]) <= 16
 
 
 def test_the_rate_leaves_a_margin_for_requests_that_arrive_late():

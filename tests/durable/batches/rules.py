@@ -261,10 +261,10 @@ RULES = {
         returns(Slot, "close"), "progress", line("single", 0, failures=1)
     ),
     "a key has a cap": needs(
-        changes(step_slot, "_numbers", per_key=0), "per_key", line("keyed", 3, 0)
+        changes(step_slot, "numbers_of", per_key=0), "per_key", line("keyed", 3, 0)
     ),
     "a host has a cap": needs(
-        changes(step_slot, "_numbers", per_host=0),
+        changes(step_slot, "numbers_of", per_host=0),
         "per_host",
         line("local", 5, 5, 5, 5),
     ),

@@ -402,7 +402,7 @@ def test_neighbours_in_a_batch_share_a_query(store, connection, ids, found, quer
     for key, id_ in product("ak", range(1, 6)):
         add_task(store, id_, key=key)
     connection.set_trace_callback((statements := []).append)
-    tasks = select_named([ENTITY._replace(id=id_) for id_ in ids], str, store)
+    tasks = select_named(None, [ENTITY._replace(id=id_) for id_ in ids], str, store)
     assert places(tasks) == [("order", "k", id_) for id_ in found]
     assert sum("end from ck_task" in text for text in statements) == queries
 
