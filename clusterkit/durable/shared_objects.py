@@ -183,9 +183,11 @@ def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, A
         module = sys.modules.get(owner.__module__)
     name, file = getattr(module, "__name__", ""), getattr(module, "__file__", None)
     package = name.partition(".")[0]
-    if package != entity_module.partition(".")[0] and (
-        package == "clusterkit" or not file or file.startswith(_LIBRARIES)
-    ):
+    # The Django app's entity is part of clusterkit. A search of that whole package would keep
+    # a class of ormsgpack, which turns `native_validation` off.
+    is_ours = package == "clusterkit" and name != entity_module
+    is_library = not file or file.startswith(_LIBRARIES)
+    if is_ours or (is_library and package != entity_module.partition(".")[0]):
         return ()
     if cls is FunctionType:
         defaults = *(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()
