@@ -64,11 +64,6 @@ PARTS = {
 }
 """The heading, the workloads and their scale."""
 
-HEADLINE = """\
-An asyncio client sends a 1 kB order to 10,000 entities in another process, and gets it back. With 64 calls in flight on two cores,
-a signed call takes {dict[clusterkit]} µs of CPU in both processes together. With pydantic models it takes {pydantic[clusterkit]} µs,
-and aiohttp with JSON takes {pydantic[aiohttp]} µs. Within a node Erlang is ahead: the workloads of Savina and Skynet take
-{least:.0f} to {most:.0f} times Erlang's CPU time"""
 CALL_HEADLINE = """\
 A call between two nodes takes {w1_p50_us[clusterkit]} µs, and 64 callers together make {w2_cps[clusterkit]} calls a second"""
 
@@ -111,7 +106,7 @@ class Summary:
         self.runs, self.scale, self.rounds = runs, scale, rounds
         self.marks, self.skipped, self.versions = {}, {}, {}
         self.section, self.sections = "", {}
-        self.figures, self.ratios = {}, {}
+        self.figures = {}
         self.message_tables, self.route_tables, self.route_ratios = "", "", {}
 
     def heading(self, title):
@@ -124,7 +119,6 @@ class Summary:
             self.marks[f"{self.section}: {row.title}, {limit(row, row.must)}"] = mark
         shown = {name: with_range(runs) for name, runs in values.items()}
         self.figures.setdefault(row.key, shown)
-        self.ratios.setdefault(row.key, median(ratios) if ratios else None)
         cells = {name: with_range([median(runs)]) for name, runs in values.items()}
         cells[SUBJECT] = shown.get(SUBJECT, "")
         if ratios:
@@ -265,15 +259,12 @@ class Summary:
         """Put the tables into their page, and the headlines into the README."""
         if self.route_tables:
             headline = ROUTE_HEADLINE.format(**self.route_ratios, runs=self.runs)
-            for file, text in ((PAGE, headline), (README, without_ranges(headline))):
-                rewrite(file, r"In a web benchmark, .*? and the database", text)
+            pattern = r"In a web benchmark, .*? and the database"
+            rewrite(README, pattern, without_ranges(headline))
             pattern = rf"\| {ROUTE_TABLES[0]}.*?\nVersions: [^\n]*"
             rewrite(PAGE, pattern, self.route_tables)
         if not self.message_tables:
             return
-        local = [r for key, r in self.ratios.items() if key.startswith("savina_")]
-        headline = HEADLINE.format(**self.figures, least=min(local), most=max(local))
-        rewrite(PAGE, r"An asyncio client sends .*? Erlang's CPU time", headline)
         headline = without_ranges(CALL_HEADLINE.format(**self.figures))
         rewrite(README, r"A call between two nodes .*? calls a second", headline)
         rewrite(PAGE, r"\| Service, .*?\nVersions: [^\n]*", self.message_tables)
