@@ -12,4 +12,7 @@ def test_the_changelog_has_an_entry_for_this_release():
 
 def test_the_page_of_upgrades_leads_to_this_release():
     text = (ROOT / "docs/how-to/upgrade.md").read_text("utf-8")
-    assert f"to {__version__} and back" in text
+    if "\n## Unreleased\n" in (ROOT / "docs/changelog.md").read_text("utf-8"):
+        assert f"from {__version__} to the next release and back" in text
+    else:
+        assert f"to {__version__} and back" in text

@@ -18,8 +18,9 @@ from clusterkit.node.commands.ring_shares import shares
 from . import reference_pages as pages
 
 DOCS = pages.FOLDER.parent
-EXPLANATION = sorted((DOCS / "explanation").glob("*.md"))
-WIRE = DOCS / "reference" / "wire-protocol.md"
+ARCHITECTURE = DOCS / "internals" / "architecture.md"
+EXPLANATION = [ARCHITECTURE, *sorted((DOCS / "explanation").glob("*.md"))]
+WIRE = DOCS / "internals" / "wire-protocol.md"
 TOLD = [*EXPLANATION, WIRE]
 LINKED = [*TOLD, *(DOCS / "reference" / file for file in pages.PAGES)]
 
@@ -82,7 +83,7 @@ def test_every_page_linked_to_exists(page):
 
 def drawn():
     """The packages in the picture of the floors, as paths below `clusterkit`."""
-    page = (DOCS / "explanation" / "architecture.md").read_text()
+    page = ARCHITECTURE.read_text()
     path, found = [], set()
     for indent, name in re.findall(r"\n( +)(\w+)/ ", page.split("```")[1]):
         path[len(indent) // 2 - 1 :] = [name]
@@ -91,7 +92,7 @@ def drawn():
 
 
 def test_the_paths_of_the_architecture_name_files_that_exist():
-    page = (DOCS / "explanation" / "architecture.md").read_text()
+    page = ARCHITECTURE.read_text()
     named = re.findall(r"`(?:clusterkit/|(?=\w+/))([\w/]+\.py)`", page)
     assert len(named) > 30
     assert [n for n in named if not (DOCS.parent / "clusterkit" / n).exists()] == []
