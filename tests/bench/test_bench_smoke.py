@@ -39,16 +39,3 @@ def test_fronts_are_measured_beside_trio() -> None:
     assert {"trio", "asyncio"} <= {*handlers}
     assert ("uvloop" in handlers) == bool(find_spec("uvloop"))
     assert ({*callers.values()}, {*handlers.values()}) == ({4}, {6})
-
-
-def test_benchmark_of_entities_prints_its_rows():
-    command = [
-        sys.executable,
-        FRONTS.with_name("entities.py"),
-        "--rounds=1",
-        "--keys=500",
-    ]
-    run = subprocess.run(
-        command, check=True, capture_output=True, text=True, timeout=100
-    )
-    assert [line.count(" | ") for line in run.stdout.splitlines()] == [1] * 8

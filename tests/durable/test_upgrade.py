@@ -19,10 +19,10 @@ import pytest
 import trio
 from trio.to_thread import run_sync
 
-from clusterkit import Limit, __version__
-from clusterkit.errors import ClusterError
+from clusterkit import Limit
 from tests.docs.pages import blocks
 from tests.promises import Promise
+from tests.store.fixtures import PREVIOUS_RELEASE
 from tests.waiting import eventually
 
 from .hosts import ROOT, Hosts, environment, until_hosted_by
@@ -32,17 +32,16 @@ ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 1000)
 
 pytestmark = pytest.mark.timeout(900)
 
-NEW = __version__
-FIXTURES = {"0.8.0": "previous_release", "0.6.0": "release_without_names"}
-FORMAT = "reference/store-format.md"
-UPGRADE = "how-to/upgrade.md"
+OLD, NEW = PREVIOUS_RELEASE, ROOT.name
+"""A release goes by its folder, because the checkout may still have the previous version."""
+
+FORMAT = "internals/store-format.md"
+OLDER = "reference/older-releases.md"
 
 HOSTS = ("one", "two")
 CALLERS = {"first": "client", "web": "node", "last": "client"}
 TALLY = "accounts:Tally"
 PROBES = [str(number) for number in range(12)]
-TILL = Limit("till")
-FORGOTTEN = TILL["forgotten"]
 
 FILL = f"""
 insert into ck_answer select 'account', 'idle' || n, 'k' || n,
@@ -109,10 +108,9 @@ class Store:
 class Deployment:
     """Two hosts and their callers, which are clients or a web process that is a node."""
 
-    def __init__(self, folder, hosts, client, store, stack, old_version):
+    def __init__(self, folder, hosts, client, store, stack):
         self.folder, self.hosts, self.client = folder, hosts, client
         self.store, self.query, self._stack = store, store.query, stack
-        self.old_version = old_version
         self.cli_package = ROOT
         self._callers, self._reported, self._failing = {}, 0, {}
 
@@ -140,14 +138,14 @@ class Deployment:
         )
         return json.loads(run.stdout)["data"]
 
-    async def begin(self, callers, package, load="all"):
+    async def begin(self, callers, package):
         for name in callers:
-            self.start_caller(name, package, load)
+            self.start_caller(name, package)
         await self.go_on()
         self.report("the earlier release")
 
-    def start_caller(self, name, package, load):
-        words = [name, CALLERS[name], load, *self.hosts.addresses.values()]
+    def start_caller(self, name, package):
+        words = [name, CALLERS[name], *self.hosts.addresses.values()]
         with (self.folder / f"{name}.log").open("a") as log:
             self._callers[name] = process = subprocess.Popen(
                 [sys.executable, "caller.py", *words],
@@ -181,13 +179,11 @@ class Deployment:
                     assert process.poll() is None, log.read_text()
                 await trio.sleep(0.1)
 
-    async def restart(
-        self, names, package, load="all", entity="accounts:Account", **host
-    ):
+    async def restart(self, names, package, entity="accounts:Account", **host):
         for name in names:
             if name in CALLERS:
                 await self.end_caller(name)
-                self.start_caller(name, package, load)
+                self.start_caller(name, package)
             else:
                 [other] = set(HOSTS) - {name}
                 await eventually(partial(self.query, IN_FLIGHT), 120)
@@ -246,20 +242,6 @@ class Deployment:
         await eventually(lambda: len(self.lines("printed")) >= len(PROBES), 120)
         assert "".join(self.lines("printed")) == "333222111000"
 
-    async def export_forgotten(self, line):
-        """Start a step under the key whose pause the rollback has left in the store."""
-        await self.client.call(f"account/{FORGOTTEN.key}", "start_export", line)
-        self.expect(sells=line, lines=[(FORGOTTEN.key, line)])
-
-    async def until_only_plain_work_is_left(self):
-        with trio.fail_after(120):
-            while True:
-                posts = (await self.cli("posts", "--limit", "1000"))["posts"]
-                tasks = (await self.cli("tasks", "list", "--limit", "1000"))["tasks"]
-                names = {post["handler"] for post in posts} | {t["name"] for t in tasks}
-                if names.isdisjoint({"mail", "rush", "publish"}):
-                    return
-
     async def audit(self):
         """Check that each request, also each cast, has had each of its effects once."""
         async with trio.open_nursery() as nursery:
@@ -297,7 +279,7 @@ class Deployment:
         handled = Counter(self.lines("casts"))
         lost = [r for r in requests if "casts" in r and not handled[r["casts"]]]
         assert handled == Counter(self.casts()), f"lost: {lost}; logs: {self.folder}"
-        releases = self.old_version, NEW
+        releases = OLD, NEW
         tries = {f"{self._failing[a]} {b}" for a in releases for b in releases}
         assert tries <= {*self.lines("tries")}
         repeats = sum("repeats" in request for request in requests)
@@ -314,7 +296,7 @@ class Deployment:
 async def one_host(team, old, _):
     """One host and one client go up and back, beside a host that stays as it is."""
     await team.begin(["first"], old)
-    for release, package in (NEW, ROOT), (team.old_version, old):
+    for release, package in (NEW, ROOT), (OLD, old):
         await team.leave_failing_post(release)
         await team.restart(["one"], package)
         await team.retry_posts()
@@ -348,10 +330,10 @@ async def whole_cluster(team, old, present_schema):
     team.report("the old code with seeds")
 
     await team.restart(["first"], old)
-    await team.leave_failing_post(team.old_version)
+    await team.leave_failing_post(OLD)
     await team.restart(["one", "web", "two", "last"], old, entity="accounts:RolledBack")
     team.cli_package = old
-    await team.until_tried_by(team.old_version)
+    await team.until_tried_by(OLD)
     answers = {r.get("sells"): r.get("answer") for r in team.records("requests")}
     for key, _ in kept:
         assert await team.client.call(f"tally/{key}", "exported") == answers[key]
@@ -359,62 +341,17 @@ async def whole_cluster(team, old, present_schema):
     team.report("the rollback")
 
 
-async def migration(team, old, present_schema):
-    """The owner migrates a store of 0.6.0, and the team forgets a pause when it goes back."""
-    client, present = team.client, present_schema()
-    await team.begin(["web"], old, "plain")
-
-    await team.leave_failing_post(NEW)
-    await team.restart(["one"], ROOT)
-    await team.cli("tasks", "list", at="two")
-    # Both releases have used the limit without the migration, and go on with it.
-    assert team.query(SCHEMA) != present
-    await run_sync(team.store.run_as_owner, block_with(UPGRADE, "store sql"), ROOT)
-    assert team.query(SCHEMA) == present
-    with pytest.raises(ClusterError, match="upgrade two"):
-        await client.pause_limit(TILL)
-    assert not (await client.limit_usage(TILL)).paused
-    await team.go_on()
-    await team.restart(["two", "one", "web"], ROOT)
-    await team.print_by_priority()
-    await client.pause_limit(FORGOTTEN)
-    team.report("the upgrade")
-
-    await team.restart(["web"], old, "plain")
-    await team.until_only_plain_work_is_left()
-    await team.leave_failing_post(team.old_version)
-    await team.restart(HOSTS, old)
-    await team.until_tried_by(team.old_version)
-    team.cli_package = old
-    await team.retry_posts()
-    await team.export_forgotten("despite the pause")
-    exporting = f"select 1 from ck_task where key = '{FORGOTTEN.key}'"
-    await eventually(lambda: not team.query(exporting), 120)
-    team.report("the rollback")
-
-    team.cli_package = ROOT
-    await team.restart(HOSTS, ROOT)
-    await team.export_forgotten("after the resume")
-    await team.until_held(FORGOTTEN, 1)
-    await team.cli("limits", "resume", TILL.name, FORGOTTEN.key)
-    team.report("the second upgrade")
-
-
 @Promise("neighbouring-releases-cooperate")
-@pytest.mark.parametrize(
-    ("steps", "version"),
-    [(one_host, "0.8.0"), (whole_cluster, "0.8.0"), (migration, "0.6.0")],
-    ids=["one_host", "whole_cluster", "migration"],
-)
+@pytest.mark.parametrize("steps", [one_host, whole_cluster])
 async def test_no_call_fails_and_each_takes_effect_once(
-    tmp_path, postgres, monkeypatch, request, steps, version
+    tmp_path, postgres, monkeypatch, previous_release, steps
 ):
     def present_schema():
         present = Store(postgres, tmp_path, ROOT)
         present.add_table_of_exactly_once()
         return present.query(SCHEMA)
 
-    old = request.getfixturevalue(FIXTURES[version])
+    old = previous_release
     shutil.copytree(Path(__file__).with_name("upgrade"), tmp_path, dirs_exist_ok=True)
     for name in ("requests.jsonl", "ends.jsonl", "tries", "printed"):
         (tmp_path / name).touch()
@@ -430,7 +367,7 @@ async def test_no_call_fails_and_each_takes_effect_once(
             await until_hosted_by(client, "account", PROBES, HOSTS)
             for key in PROBES[:4]:
                 await client.call(f"account/{key}", "tick", True)
-            team = Deployment(tmp_path, hosts, client, store, stack, version)
+            team = Deployment(tmp_path, hosts, client, store, stack)
             await steps(team, old, present_schema)
             with Promise("neighbouring-releases-cooperate"):
                 await team.audit()
@@ -443,5 +380,14 @@ def test_the_owner_brings_an_older_store_up_to_date(
     store = Store(postgres, tmp_path, release_without_sagas)
     present = Store(postgres, tmp_path, ROOT).query(SCHEMA)
     assert store.query(SCHEMA) != present
-    store.run_as_owner(block_with(FORMAT, "upgrade.sql"), ROOT)
+    store.run_as_owner(block_with(OLDER, "For their durable tasks"), ROOT)
+    assert store.query(SCHEMA) == present
+
+
+@Promise("old-data-opens")
+def test_the_owner_migrates_a_store_of_0_6_0(tmp_path, postgres, release_without_names):
+    store = Store(postgres, tmp_path, release_without_names)
+    present = Store(postgres, tmp_path, ROOT).query(SCHEMA)
+    assert store.query(SCHEMA) != present
+    store.run_as_owner(block_with(OLDER, "For the metric of lines"), ROOT)
     assert store.query(SCHEMA) == present

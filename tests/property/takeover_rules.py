@@ -4,7 +4,7 @@ A takeover replaces a broken connection between two nodes by a new one. Each rul
 protocol can be switched off in `Rules`, so that a test shows what it is for. B1 to B12
 are the sections of the design: B1 counters and record numbers, B4 resuming, B5 the
 order of a takeover, B6 ties, B11 times, B12 what is guaranteed.
-docs/reference/wire-protocol.md describes the protocol.
+docs/internals/wire-protocol.md describes the protocol.
 """
 
 from __future__ import annotations

@@ -1,13 +1,11 @@
 """Numbered migrations: beside other hosts, readers and poolers, without rights, and restored."""
 
-import os
 import re
 import sqlite3
 import subprocess
 import sys
 from contextlib import closing
 from functools import partial
-from pathlib import Path
 
 import psycopg
 import pytest
@@ -25,7 +23,6 @@ from tests.durable.kept_stores import execute, until_rows
 from tests.store.nodes import node_with, together
 from tests.store.pgbouncer import PgBouncer
 
-HOST = Path(__file__).with_name("limit_host.py")
 SMTP = Limit("smtp", per_key=1)
 COLOURS = Migration(
     2, "colours", "limit", ("alter table ck_wait add column colour {i} default 0",)
@@ -243,40 +240,6 @@ async def test_check_notices_a_lost_column(store_url):
         await execute(node, (await warning(store_url)).split("`")[1])
         await migrate(database)
         assert await database.read("select priority from ck_wait") == []
-
-
-@pytest.mark.parametrize(
-    "engine",
-    ["postgres", "sqlite", "pgbouncer"],
-)
-async def test_0_6_0_runs_through_a_migration_and_starts_after_it(
-    engine, request, release_without_names
-):
-    url = request.getfixturevalue(f"{engine}_url")
-    old_host = partial(
-        subprocess.Popen,
-        [sys.executable, "-P", HOST, url],
-        env=os.environ | {"PYTHONPATH": str(release_without_names)},
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    )
-
-    async def send_on(host, key):
-        print(key, file=host.stdin, flush=True)
-        assert await trio.to_thread.run_sync(host.stdout.readline) == "sent\n"
-
-    with old_host() as host:
-        await send_on(host, "ann")  # its statements are prepared now
-        async with node_with(url) as node:
-            await node.pause_limit(SMTP["di"])
-        await send_on(host, "bob")
-    with old_host() as host:
-        await send_on(host, "cy")
-    async with node_with(url, entities=[Mail]) as node:
-        assert await number(node) == 1
-        assert (await node.limit_usage(SMTP["di"])).paused
-        assert await send(node, "ed") == "sent"
 
 
 @pytest.mark.parametrize("is_split", [False, True])

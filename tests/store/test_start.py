@@ -108,7 +108,7 @@ async def test_a_kept_dump_of_format_1_works(postgres):
 
 
 def test_the_reference_page_has_the_tables():
-    page = Path(__file__).parents[2] / "docs" / "reference" / "store-format.md"
+    page = Path(__file__).parents[2] / "docs" / "internals" / "store.sql"
     assert script(Dialect("postgresql", "ck_")) in page.read_text(encoding="utf-8")
 
 

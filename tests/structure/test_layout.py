@@ -16,7 +16,7 @@ PACKAGE = TOP / "clusterkit"
 
 def picture():
     """Return the names in architecture.md's list: the top ones, and each folder's."""
-    page = (TOP / "docs/explanation/architecture.md").read_text()
+    page = (TOP / "docs/internals/architecture.md").read_text()
     parts = {"clusterkit": []}
     for line in re.search(r"```\nclusterkit/\n(.*?)```", page, re.DOTALL)[
         1
@@ -66,7 +66,7 @@ def test_the_list_of_layers_has_every_folder_and_top_module():
 
 @pytest.mark.parametrize("feature", ["logs", "tasks", "limits"])
 def test_the_table_of_features_has_each_module_of_that_name(feature):
-    page = (TOP / "docs/explanation/architecture.md").read_text()
+    page = (TOP / "docs/internals/architecture.md").read_text()
     [row] = re.findall(rf"^\| {feature} \|.*", page, re.MULTILINE)
     modules = [
         *PACKAGE.rglob(f"{feature}.py"),
@@ -79,7 +79,7 @@ def test_the_table_of_features_has_each_module_of_that_name(feature):
 
 
 def test_the_table_of_tests_has_every_folder():
-    page = (TOP / "docs/how-to/change-clusterkit.md").read_text()
+    page = (TOP / "docs/internals/change-clusterkit.md").read_text()
     cells = " ".join(re.findall(r"^\| (`tests/.*?) \|", page, re.MULTILINE))
     folders = {file.relative_to(TOP).parts[1] for file in TOP.glob("tests/*/**/*.py")}
     assert set(re.findall(r"`tests/(\w+)`", cells)) == folders

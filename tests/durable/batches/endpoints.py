@@ -1,7 +1,6 @@
 """Entities that deliver jobs one after the other, and whose turns pause and resume limits.
 
 An endpoint notes in its state what it has paused, so the judge can compare the two.
-0.6.0 runs this file, too.
 """
 
 from __future__ import annotations
@@ -58,10 +57,10 @@ async def switch(node, target, pauses):
     await (node.pause_limit if pauses else node.resume_limit)(limit_of(target))
 
 
-def endpoint_classes(log, *, version=1, on_asyncio=False, is_old=False):
-    """Return the usual class, and the one with secrets. `is_old` is for a host of 0.6.0."""
+def endpoint_classes(log, *, version=1, on_asyncio=False):
+    """Return the usual class, and the one with secrets."""
     base = aio.DurableEntity if on_asyncio else clusterkit.DurableEntity
-    limits = limits_of(version, is_old=is_old)
+    limits = limits_of(version)
 
     class Endpoint(base[Record], kind="endpoint"):
         idle = IDLE
@@ -69,8 +68,6 @@ def endpoint_classes(log, *, version=1, on_asyncio=False, is_old=False):
         @call
         async def change(self, plan: str) -> None:
             change = Change(*json.loads(plan))
-            if is_old:
-                raise Refused
             is_first = all(run.number != change.number for run in log.runs())
             with log.run(change, "retry" if change.retries else "turn", self.node.name):
                 for target, pauses in change.switches:
@@ -90,7 +87,7 @@ def endpoint_classes(log, *, version=1, on_asyncio=False, is_old=False):
         async def deliver(self, run, plan: str) -> None:
             job = Job.of(json.loads(plan))
             [service] = job.services
-            step = step_of(run, job, limits[service], is_old=is_old)
+            step = step_of(run, job, limits[service])
             await step(partial(self.serve, run, job, service))
             await run.update("sent", self.note_sent, job.number)
 

@@ -98,18 +98,16 @@ async def take_time(job):
     await either.sleep(job.seconds)
 
 
-def limits_of(version, *, is_old):
-    """Return the limits of a release, by name. On 0.6.0 each needs a number."""
+def limits_of(version):
+    """Return the limits of a release, by name."""
     numbers = FIRST_LIMITS if version == 1 else LIMITS
-    least = {"concurrency": 1000} if is_old else {}
-    return {name: Limit(name, **numbers[name] or least) for name in numbers}
+    return {name: Limit(name, **numbers[name]) for name in numbers}
 
 
-def step_of(run, job, limit, *, is_old):
+def step_of(run, job, limit):
     """Return `run.step` for a job's call. Its name tells the judge the priority."""
-    options = {} if is_old else {"priority": job.priority}
     name = limit.name + "!" * job.priority
-    return partial(run.step, name, limit=limit[job.tenant], **options)
+    return partial(run.step, name, limit=limit[job.tenant], priority=job.priority)
 
 
 def worker_class(
@@ -118,7 +116,6 @@ def worker_class(
     version=1,
     on_asyncio=False,
     is_saga=True,
-    is_old=False,
     grace=0,
     work=take_time,
     busy_keys=set,
@@ -130,7 +127,7 @@ def worker_class(
     base = aio.DurableEntity if on_asyncio else clusterkit.DurableEntity
     mark = clusterkit.saga if is_saga else partial(task, durable=True)
     first = (OnAsyncio if on_asyncio else OnTrio).first
-    limits = limits_of(version, is_old=is_old)
+    limits = limits_of(version)
 
     class Worker(base[None], kind="worker"):
         idle = IDLE
@@ -166,7 +163,7 @@ def worker_class(
 
         async def use(self, run, job, service):
             self.note(job, f"asks {service}")
-            step = step_of(run, job, limits[service], is_old=is_old)
+            step = step_of(run, job, limits[service])
             serve = partial(self.serve, run, job, service)
             return await step(serve, tries=TRIES, timeout=job.timeout)
 

@@ -10,9 +10,6 @@ from typing import NamedTuple
 
 from .endpoints import SECRET
 
-OLD = "0.6.0"
-"""The `application_name` that a real host of that release has to give PostgreSQL."""
-
 
 class Wait(NamedTuple):
     """A row of `ck_wait`."""
@@ -48,17 +45,17 @@ class Commit(NamedTuple):
     """The store just after a transaction."""
 
     at: float = 0
-    is_old: bool = False
-    """Whether a host of 0.6.0 has made it, or the store lacks its migration."""
+    is_unmigrated: bool = False
+    """Whether the store still lacks the migration for pauses and priorities."""
     waits: tuple[Wait, ...] = ()
     pauses: frozenset[tuple[str, str]] = frozenset()
     states: tuple[tuple[str, dict], ...] = ()
 
     @classmethod
-    def of(cls, at, is_old, waits, pauses, states):
+    def of(cls, at, is_unmigrated, waits, pauses, states):
         return cls(
             at,
-            is_old,
+            is_unmigrated,
             tuple(Wait(*row) for row in waits or ()),
             frozenset(map(tuple, pauses or ())),
             tuple((key, _state_in(value)) for key, value in states or ()),
@@ -89,7 +86,7 @@ _STATES = f"ck_state where {_IS_ENDPOINT} and value is not null"
 class SimulatedJournal:
     """Reads the simulated store after each transaction that has written. That takes no time."""
 
-    def __init__(self, sim, store, old_hosts):
+    def __init__(self, sim, store):
         self.commits, self._store, self._rows = [Commit()], store, None
         commit, connection = store._commit, store._connection
 
@@ -97,7 +94,7 @@ class SimulatedJournal:
             before = connection.total_changes
             result = commit(engine, *args)
             if connection.total_changes != before:
-                self._note(sim.now, engine.host.name in old_hosts)
+                self._note(sim.now)
             return result
 
         store._commit = commit_and_note
@@ -105,7 +102,7 @@ class SimulatedJournal:
     def latest(self):
         return self.commits[-1]
 
-    def _note(self, now, is_old):
+    def _note(self, now):
         rows = (
             self._select(f"select {_WAIT} from ck_wait"),
             pauses := self._select("select name, digest from ck_limit_pause"),
@@ -113,7 +110,7 @@ class SimulatedJournal:
         )
         if rows != self._rows:
             self._rows = rows
-            self.commits.append(Commit.of(now, is_old or pauses is None, *rows))
+            self.commits.append(Commit.of(now, pauses is None, *rows))
 
     def _select(self, sql):
         try:
@@ -127,12 +124,12 @@ class SimulatedJournal:
 # The triggers run within `commit`. So the lock puts the entries into the order of the commits,
 # but protects nothing that a host has read before, and a frozen host cannot keep it.
 _NOTE = f"""
-create table journal (place serial, xid bigint unique, at float, application text,
+create table journal (place serial, xid bigint unique, at float,
   waits json, pauses json, states json);
 create function note() returns trigger language plpgsql as $$ begin
   perform pg_advisory_xact_lock(1, 1);
-  insert into journal (xid, at, application, waits, pauses, states)
-  select txid_current(), extract(epoch from clock_timestamp()), current_setting('application_name'),
+  insert into journal (xid, at, waits, pauses, states)
+  select txid_current(), extract(epoch from clock_timestamp()),
     (select json_agg(json_build_array({_WAIT})) from ck_wait),
     (select json_agg(json_build_array(name, digest)) from ck_limit_pause),
     (select json_agg(json_build_array(key, convert_from(value, 'utf8'))) from {_STATES})
@@ -158,7 +155,7 @@ class PostgresJournal:
     def latest(self):
         """Also add the new entries to `commits`."""
         new = f"select * from journal where place > {self._place} order by place"
-        for place, _, at, application, *rows in self._execute(new):
-            self.commits.append(Commit.of(at, application == OLD, *rows))
+        for place, _, at, *rows in self._execute(new):
+            self.commits.append(Commit.of(at, False, *rows))
             self._place = place
         return self.commits[-1]

@@ -10,8 +10,8 @@
 | `secret` | a class with secrets stores no key of a limit |
 | `retry` | without a fault, only a committed `retry()` ends the pause of `RetryAfter` |
 
-A host of 0.6.0 ignores pauses and priorities. That excuses the slots that it hands out, and
-the rank of the steps that were in the limit when it wrote there.
+A store without its migration has no priorities. That excuses the rank of the steps that were
+in a limit then.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class _Slots:
         arrival = len(self.arrivals)
         for wait in after.waits:
             self.arrivals.setdefault(wait.request, arrival)
-        if after.is_old:
+        if after.is_unmigrated:
             old, new = (
                 {w._replace(expires=0) for w in c.waits} for c in (before, after)
             )
@@ -134,11 +134,8 @@ class _Slots:
 
     def _check_pause(self, slot, before, after):
         is_paused = before.is_paused(slot) and after.is_paused(slot)
-        if after.is_old:
-            self.audit.counts.update({"old slots": 1, "ignored pauses": int(is_paused)})
-        else:
-            text = f"has got a slot at {after.at:.3f}"
-            self.audit.expect(not is_paused, "paused", slot, text)
+        text = f"has got a slot at {after.at:.3f}"
+        self.audit.expect(not is_paused, "paused", slot, text)
 
     def _check_rivals(self, wait, slots, commit):
         """Check that a step which still waits had no better claim to one of these slots."""

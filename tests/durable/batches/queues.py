@@ -56,28 +56,6 @@ class Queues(NamedTuple):
         names = {target.partition("/")[0] for target in self.owners}
         return names.union(*(job.services for job in self.jobs))
 
-    def longest_pause(self):
-        """Return when the pause begins that is planned to hold deliveries back for longest."""
-        since, held = {}, Counter({0: 0})
-        switches = [
-            (at, *one)
-            for at, c in self.changes
-            if c.ending == "commits"
-            for one in c.switches
-        ]
-        ends = [(self.changes[-1][0] + 10, target, False) for target in self.owners]
-        for at, target, pauses in switches + ends:
-            if pauses:
-                since.setdefault(target, at)
-            elif (began := since.pop(target, None)) is not None:
-                held[began] += sum(
-                    at - sent
-                    for sent, job in self.deliveries
-                    if began - 1 < sent < at
-                    and target in {*job.services, f"{job.services[0]}/{job.tenant}"}
-                )
-        return max(held, key=held.get)
-
 
 class _Planner:
     def __init__(self, rng):

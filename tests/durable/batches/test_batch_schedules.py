@@ -14,7 +14,6 @@ SEEDS = 20
 """Seeds in which the audit has to miss a rule. Mostly the first will do."""
 
 
-@pytest.mark.usefixtures("release_without_names")
 @pytest.mark.parametrize("number", [1, 2, 3, 4, 5])
 def test_batches_keep_their_promises_through_random_faults(sim_seed, number):
     violations, _, story = play(Schedule.draw(sim_seed * 5 + number))

@@ -1,6 +1,5 @@
-"""Drawn pauses and priorities on PostgreSQL, while real hosts die, freeze and run 0.6.0."""
+"""Drawn pauses and priorities on PostgreSQL, while real hosts die, freeze and restart."""
 
-import os
 import signal
 import time
 from contextlib import nullcontext
@@ -12,7 +11,7 @@ from random import Random
 import pytest
 import trio
 
-from tests.durable.hosts import ROOT, Hosts, until_hosted_by
+from tests.durable.hosts import Hosts, until_hosted_by
 from tests.durable.promised import BATCHES
 from tests.durable.workshop import FileLog
 from tests.durable.world import insist
@@ -22,7 +21,7 @@ from tests.waiting import eventually
 from .audit import LIMIT_ROWS, PAUSE_ROWS, ROWS, Audit
 from .endpoints import SECRET, switch
 from .jobs import LIMITS, PLAIN
-from .journal import OLD, PostgresJournal
+from .journal import PostgresJournal
 from .queue_audit import check_queues
 from .queues import Queues, Sender
 
@@ -33,26 +32,21 @@ PROBES = [str(number) for number in range(60)]
 SECONDS, PART, WAVES, PATIENCE = 60, 10, 18, 300
 
 APP = """
-import os
 from pathlib import Path
 from tests.durable.batches.endpoints import endpoint_classes
 from tests.durable.workshop import FileLog
 
-os.environ["PGAPPNAME"] = {name!r}
-Endpoint, Vault = endpoint_classes(FileLog(Path("runs")), **{options})
+Endpoint, Vault = endpoint_classes(FileLog(Path("runs")), on_asyncio={})
 """
 
 
 class RealWorld:
     """The seed decides the requests and the faults, but not what each fault meets."""
 
-    def __init__(self, folder, hosts, old_package, seed):
+    def __init__(self, folder, hosts, seed):
         self.hosts, self.rng, self.story = hosts, Random(f"{seed}/real queues"), []
-        self.packages = {"new": ROOT, "old": f"{old_package}{os.pathsep}{ROOT}"}
-        self.client_of_queues = self.journal = self.old = None
-        for app, name in ("new", "checkout"), ("old", OLD):
-            options = {"on_asyncio": seed % 2 == 1, "is_old": name == OLD}
-            (folder / f"{app}.py").write_text(APP.format(name=name, options=options))
+        self.client_of_queues = self.journal = None
+        (folder / "app.py").write_text(APP.format(seed % 2 == 1))
         (folder / "runs").touch()
         self.log = FileLog(folder / "runs")
         services = ["single", *self.rng.sample(list(LIMITS), 2)]
@@ -66,19 +60,16 @@ class RealWorld:
     def node_for(self, _way):
         return nullcontext(self.client_of_queues)
 
-    async def start(self, host, app="new"):
-        classes = f"{app}:Endpoint", f"{app}:Vault"
-        await self.hosts.start(host, *classes, package=self.packages[app])
-        self.tell(f"{host} runs the {app} release")
+    async def start(self, host):
+        await self.hosts.start(host, "app:Endpoint", "app:Vault")
+        self.tell(f"{host} runs")
 
     async def until_whole(self):
         await until_hosted_by(self.client_of_queues, "endpoint", PROBES, NAMES)
 
     async def play(self):
         """Each fault has its own part of the requests, however long a host takes to start."""
-        faults = self.rng.sample(["kill", "freeze"] * 2, 3)
-        place = self.rng.randint(1, 3)
-        faults[place:place] = "roll_back", "stay", "upgrade"
+        faults = self.rng.sample(["kill", "freeze", "restart"] * 2, SECONDS // PART)
         bounds = [*range(0, SECONDS, PART), inf]
         for fault, (begins, ends) in zip(faults, pairwise(bounds), strict=True):
             await self.until_whole()
@@ -91,7 +82,7 @@ class RealWorld:
         changes = [one for one in self.sender.queues.changes if one[0] >= begins]
         at, change = self.rng.choice(changes[:8])
         kind = "vault" if change.owner == SECRET else "endpoint"
-        host = self.old or self.client_of_queues.owner(change.owner, kind=kind).id
+        host = self.client_of_queues.owner(change.owner, kind=kind).id
         await trio.sleep(at - begins + self.rng.uniform(0, 0.03))
         self.tell(f"{fault} {host}")
         await getattr(self, fault)(host)
@@ -105,29 +96,18 @@ class RealWorld:
         await trio.sleep(self.rng.choice([1, 7, 17]))
         self.hosts.send(host, signal.SIGCONT)
 
-    async def roll_back(self, host):
+    async def restart(self, host):
         await self.hosts.end(host)
-        await self.start(host, "old")
-        self.old = host
-
-    async def stay(self, host):
-        """Both releases serve the limits."""
-
-    async def upgrade(self, host):
-        self.old = None
-        await self.hosts.end(host, self.rng.choice([signal.SIGTERM, signal.SIGKILL]))
         await self.start(host)
 
 
 @pytest.mark.release  # its only case takes two minutes; CI has the simulated world
-async def test_pauses_and_priorities_hold_through_faults(
-    tmp_path, postgres, release_without_names, sim_seed
-):
+async def test_pauses_and_priorities_hold_through_faults(tmp_path, postgres, sim_seed):
     postgres.execute(f"create database {(database := postgres.fresh_name())}")
     execute = partial(postgres.execute, database=database)
     rows = partial(execute, f"{ROWS} union all {LIMIT_ROWS} union all {PAUSE_ROWS}")
     with Hosts(tmp_path, postgres.url(database)) as hosts:
-        world = RealWorld(tmp_path, hosts, release_without_names, sim_seed)
+        world = RealWorld(tmp_path, hosts, sim_seed)
         for name in NAMES:
             await world.start(name)
         async with hosts.client() as world.client_of_queues:
@@ -150,4 +130,3 @@ async def test_pauses_and_priorities_hold_through_faults(
     if STRICT:
         assert audit.counts["held back"]
         assert audit.counts["by priority"]
-        assert any(commit.is_old for commit in world.journal.commits)

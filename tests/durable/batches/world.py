@@ -20,7 +20,6 @@ import trio
 
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulate
-from tests.durable.audit import Fault
 from tests.durable.checkouts import Ledger
 from tests.durable.spikes import Spike
 from tests.durable.workshop import Log
@@ -51,7 +50,6 @@ from .jobs import (
     worker_class,
 )
 from .journal import SimulatedJournal
-from .old_hosts import running_0_6_0
 from .queue_audit import check_queues, check_retries
 from .queues import Queues, Sender
 
@@ -81,8 +79,6 @@ class Schedule:
     """Seconds after the last fault after which each job must have ended."""
     spike: Spike | None = None
     queues: Queues = field(default=Queues(), repr=False)
-    old_hosts: tuple[tuple[str, float, float], ...] = ()
-    """Each runs 0.6.0 from one time to another. From 0, it does so at its first start."""
 
     @classmethod
     def draw(cls, seed, *, jobs=4, seconds=30):
@@ -111,7 +107,7 @@ class Schedule:
         return schedule.with_queues(service) if seed % 7 else schedule
 
     def with_queues(self, service):
-        """Add pauses and priorities to a service. Some seeds get an upgrade or a rollback."""
+        """Add pauses and priorities to a service."""
         rng = Random(f"{self.seed}/queues")
 
         def ranked(job):
@@ -120,18 +116,10 @@ class Schedule:
             return job._replace(priority=priority, children=children)
 
         queues = Queues.draw(rng, [service], self.seconds * 0.7)
-        # Beside an old host a pause is refused, so a rollback follows one.
-        back = queues.longest_pause() + 1
-        rollback = tuple(
-            (host, back + rng.random(), back + rng.uniform(4, 15))
-            for host in rng.sample(HOSTS, rng.randint(1, 3))
-        )
-        upgrade = tuple((host, 0, rng.uniform(0, self.seconds / 2)) for host in HOSTS)
         return replace(
             self,
             jobs=tuple((at, ranked(job)) for at, job in self.jobs),
             queues=queues,
-            old_hosts=rng.choice([*[()] * 5, upgrade, rollback, rollback]),
         )
 
 
@@ -191,7 +179,6 @@ class BatchWorld(World):
         outcomes: By the number of a job, what `result` has told its client.
         lowered_at: When the last slot of the first release has run out.
         parked: The keys of the entities that were seen with a parked task.
-        old: The hosts that run 0.6.0.
     """
 
     tempo = 5.0
@@ -202,24 +189,17 @@ class BatchWorld(World):
         self.jobs = [job for _, job in schedule.jobs]
         self.outcomes, self.freezes, self.parked = {}, [], set()
         self.lowered_at = inf
-        self.old = {host for host, begins, _ in schedule.old_hosts if not begins}
-        self.starting = None
-        self.journal = SimulatedJournal(sim, self.store, self.old)
+        self.journal = SimulatedJournal(sim, self.store)
         self.sender = Sender(self, schedule.queues)
 
     @property
     def client_of_queues(self):
         return self.clients["c1"]
 
-    async def start(self, host):
-        self.starting = host
-        await super().start(host)
-
     def options(self):
         release = {
             "version": self.version,
             "on_asyncio": self.schedule.on_asyncio,
-            "is_old": self.starting in self.old,
         }
         self.worker = worker_class(
             self.log,
@@ -267,12 +247,12 @@ class BatchWorld(World):
     @contextmanager
     def node_for(self, way):
         """Yield a client, or a host that no fault may end or freeze meanwhile."""
-        if way == "host" and (hosts := [h for h in self.free if h not in self.old]):
-            self.free.remove(hosts[0])
+        if way == "host" and self.free:
+            host = self.free.pop(0)
             try:
-                yield self.sim.nodes[hosts[0]]
+                yield self.sim.nodes[host]
             finally:
-                self.free.append(hosts[0])
+                self.free.append(host)
         else:
             yield self.client_of_queues
 
@@ -366,24 +346,6 @@ class BatchWorld(World):
     async def crash_entity(self):
         await self.disturb_entity("crash")
 
-    async def run_old_release(self, host, begins, ends):
-        self.faults.append(fault := Fault("0.6.0", self.sim.now))
-        if begins:
-            await trio.sleep(begins)
-            await self.change_release(host)
-        await trio.sleep(ends - begins)
-        await self.change_release(host)
-        fault.ended = self.sim.now
-
-    async def change_release(self, host):
-        while host not in self.free:
-            await trio.sleep(0.1)
-        self.free.remove(host)
-        await self.stop(host)
-        self.old ^= {host}
-        self.tell(f"{host} gets {'0.6.0' if host in self.old else 'the checkout'}")
-        await self.start(host)
-
     # Faults that are only aimed.
 
     async def blackout(self):
@@ -440,8 +402,6 @@ class BatchWorld(World):
                 async with trio.open_nursery() as beside:
                     if any(self.schedule.queues):
                         beside.start_soon(self.sender.play)
-                    for times in self.schedule.old_hosts:
-                        beside.start_soon(self.run_old_release, *times)
                     await self.play_faults()
                     for name in self.schedule.aimed:
                         await self.fault(name)
@@ -483,7 +443,7 @@ def play(schedule):
 
     async def main(sim):
         world = BatchWorld(sim, schedule)
-        with world.telling(), running_0_6_0(world.old):
+        with world.telling():
             audit = await world.run()
         results.extend([audit.violations, audit.counts])
         results.append(world.explain(audit.violations, __spec__.name))

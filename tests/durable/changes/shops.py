@@ -1,6 +1,6 @@
 """Releases of a shop with each kind of stored work, which differ in their parameters.
 
-The work of a key waits until the key is opened. 0.6.0 runs this file, too.
+The work of a key waits until the key is opened.
 """
 
 import asyncio  # noqa: TID251
@@ -117,16 +117,16 @@ class Release:
         exec(source, names)
         self.shop, self.depot = self.classes = names["Shop"], names["Depot"]
 
-    async def leave_work(self, node, post_by_sql, group=""):
+    async def leave_work(self, node, post_by_sql):
         """Store each kind of work, on a node that hosts no depot."""
         shop, args = self.shop, self.args
 
         def ref(work):
-            return node.entity(shop, work + group)
+            return node.entity(shop, work)
 
         await ref("outside").post(shop.book, *args)
         await ref("turn").call(shop.relay)
-        await post_by_sql(self.depot, "sql" + group, self.depot.book, *args)
+        await post_by_sql(self.depot, "sql", self.depot.book, *args)
         await ref("task").call(shop.begin)
         for _ in range(2):
             await ref("line").post(shop.pay, *args)
@@ -136,13 +136,13 @@ class Release:
         for work in UNDOS:
             await ref(work).post(shop.order)
 
-    async def open_all(self, node, group=""):
+    async def open_all(self, node):
         for work in WORK:
             cls = self.depot if work in ("turn", "sql", "start") else self.shop
-            await node.entity(cls, work + group).call(cls.open)
+            await node.entity(cls, work).call(cls.open)
 
 
-def bookings(work=WORK, group="", customer=CUSTOMER):
+def bookings(work=WORK, customer=CUSTOMER):
     """Return what that work has to book, in order. A line has two runs."""
     runs = [*work, *{"line"} & {*work}]
-    return sorted((name + group, customer, CENTS) for name in runs)
+    return sorted((name, customer, CENTS) for name in runs)

@@ -214,7 +214,7 @@ async def test_the_documented_backup_restores_in_place_and_into_a_new_database(
 
 
 def test_the_reference_has_the_sql_of_an_index():
-    page = Path(__file__).parents[3] / "docs" / "reference" / "store-format.md"
+    page = Path(__file__).parents[3] / "docs" / "internals" / "store-format.md"
     [index, *_] = STORED
     text = page.read_text("utf-8")
     assert Dialect("postgresql", "ck_").render(index.create("postgresql")) in text

@@ -1,4 +1,4 @@
-"""A good and a bad release of a shop, for real hosts of this clusterkit and of 0.4.0.
+"""A good and a bad release of a shop, for real hosts.
 
 The bad one ends its process in a step and in the handler of a post. Each finished step adds
 a line to the file `steps`.
@@ -9,10 +9,10 @@ import resource
 import signal
 import sys
 from importlib import import_module
-from importlib.util import find_spec
 from pathlib import Path
 
 from clusterkit import StepFailed, aio, call, saga
+from clusterkit.entities import failures
 
 LARGE = 3
 """The number of the order and of the post that the bad release cannot bear."""
@@ -20,13 +20,10 @@ LARGE = 3
 
 def shorten_pauses():
     """Let the pauses of minutes last for less than a second, and give a post five tries."""
-    name = "failures" if find_spec("clusterkit.entities.failures") else "retry_pause"
-    module = import_module(f"clusterkit.entities.{name}")  # the second is that of 0.4.0
-    full_pause = module.full_pause
-    module.full_pause = lambda *args: full_pause(*args) / 1000
-    module.FIRST_HOLD = 6
-    durable = "durable" if find_spec("clusterkit.durable") else "entities.durable"
-    import_module(f"clusterkit.{durable}.posts.delivery")
+    full_pause = failures.full_pause
+    failures.full_pause = lambda *args: full_pause(*args) / 1000
+    failures.FIRST_HOLD = 6
+    import_module("clusterkit.durable.posts.delivery")
     packages = "clusterkit.entities", "clusterkit.durable", "clusterkit.sagas"
     for name, module in sys.modules.copy().items():
         if name.startswith(packages) and "MAX_TRIES" in vars(module):

@@ -1,6 +1,6 @@
 """Real hosts on PostgreSQL get a release that kills them, and then its rollback.
 
-With `-n 0 -s` the test prints the deaths, and what has become of the culprits.
+With `-n 0 -s` the test prints the deaths.
 """
 
 import shutil
@@ -17,7 +17,7 @@ from trio.to_thread import run_sync
 
 from clusterkit.durable.posts.post import SET_ASIDE
 from clusterkit.entities.failures import HELD
-from tests.durable.hosts import ROOT, Hosts, until_hosted_by
+from tests.durable.hosts import Hosts, until_hosted_by
 from tests.durable.world import insist
 
 from .real_shop import LARGE, release
@@ -31,6 +31,8 @@ shorten_pauses()
 Good, Bad = release(is_bad=False), release(is_bad=True)
 """
 
+HOSTS = "one", "two"
+
 LINES = 3
 """Receivers of posts. Each gets every third number."""
 
@@ -38,11 +40,8 @@ Shop = release(is_bad=False)
 
 POST = f"select 1 from ck_post where key = 'line {LARGE % LINES}'"
 IS_POST_HELD = f"{POST} and tries >= {HELD}"
-IS_POST_SET_ASIDE = f"{POST} and due = {SET_ASIDE}"
 IS_SAGA_HELD = f"""
 select 1 from ck_answer where key = 'order {LARGE}' and position('HostDied' in data) > 0"""
-HAS_SAGA_ENDED = f"""
-select 1 from ck_state where key = 'order {LARGE}' and position('Task' in value) > 0"""
 IS_DONE = f"""select 1 where not exists (
   select 1 from ck_task union all select 1 from ck_post where due < {SET_ASIDE})"""
 
@@ -55,13 +54,13 @@ class Deployment:
         sent: The numbers of the orders, and of the posts.
     """
 
-    def __init__(self, hosts, packages, query):
-        self.hosts, self.packages, self.query = hosts, packages, query
+    def __init__(self, hosts, query):
+        self.hosts, self.query = hosts, query
         self.deaths, self.sent, self.is_closing = Counter(), [], False
         self._watches = []
 
     async def start(self, name, code):
-        await self.hosts.start(name, f"shop:{code}", package=self.packages[name])
+        await self.hosts.start(name, f"shop:{code}")
 
     async def supervise(self, name):
         """Start a host of the bad release after each death, also one before it is ready."""
@@ -90,43 +89,37 @@ class Deployment:
                 return
             await trio.sleep(0.1)
 
-    async def until(self, *queries):
-        """Wait until one of the queries has a row."""
+    async def until(self, sql):
+        """Wait until a query has a row."""
         with trio.fail_after(300):
-            while not await run_sync(self.query, " union all ".join(queries)):
+            while not await run_sync(self.query, sql):
                 await trio.sleep(0.1)
 
 
-@pytest.mark.parametrize("beside", ["new_host", "old_host"])
-async def test_work_outlasts_a_release_that_kills_its_process(
-    tmp_path, postgres, request, beside
-):
-    is_mixed = beside == "old_host"
-    other = request.getfixturevalue("release_without_holds") if is_mixed else ROOT
+async def test_work_outlasts_a_release_that_kills_its_process(tmp_path, postgres):
     postgres.execute(f"create database {(database := postgres.fresh_name())}")
     query = partial(postgres.execute, database=database)
     shutil.copy(Path(__file__).with_name("real_shop.py"), tmp_path)
     (tmp_path / "shop.py").write_text(APP)
 
     with Hosts(tmp_path, postgres.url(database)) as hosts:
-        team = Deployment(hosts, {"one": ROOT, "two": other}, query)
-        for name in team.packages:
+        team = Deployment(hosts, query)
+        for name in HOSTS:
             await team.start(name, "Good")
         async with hosts.client() as client:
-            await until_hosted_by(client, "shop", [*"abcdefghijkl"], team.packages)
+            await until_hosted_by(client, "shop", [*"abcdefghijkl"], HOSTS)
             await client.entity(Shop, "first").call(Shop.journal)
             async with trio.open_nursery() as load:
                 async with trio.open_nursery() as supervisor:
-                    for name in team.packages:
+                    for name in HOSTS:
                         await hosts.end(name)
                         supervisor.start_soon(team.supervise, name)
                     for first in range(LINES):
                         load.start_soon(team.load, client, first)
-                    await team.until(IS_SAGA_HELD, *[HAS_SAGA_ENDED] * is_mixed)
-                    await team.until(IS_POST_HELD, *[IS_POST_SET_ASIDE] * is_mixed)
+                    await team.until(IS_SAGA_HELD)
+                    await team.until(IS_POST_HELD)
                     team.end_bad_release()
-                # Alone, the host of 0.4.0 gets all that the other has held.
-                for name in ["two"] if is_mixed else team.packages:
+                for name in HOSTS:
                     await team.start(name, "Good")
                 team.is_closing = True
             await team.until(IS_DONE)
@@ -137,21 +130,16 @@ async def test_work_outlasts_a_release_that_kills_its_process(
             ends = {n: await journal(f"order {n}") for n in team.sent}
             lines = [await journal(f"line {n}") for n in range(LINES)]
 
-    set_aside = query("select key from ck_post")
-    given_up = [n for n, end in ends.items() if end == ["TaskGaveUp"]]
-    print(f"{len(ends)} orders, {dict(team.deaths)}, {given_up=}, {set_aside=}")  # noqa: T201
+    print(f"{len(ends)} orders, {dict(team.deaths)}")  # noqa: T201
     assert team.deaths.keys() == {"SIGSEGV", "SIGKILL"}
-    if not is_mixed:
-        assert (given_up, set_aside) == ([], [])
+    assert query("select key from ck_post") == []
 
-    # A host of 0.4.0 may give work up, but none is doubled, refunded or lost in silence.
     runs = {*(tmp_path / "steps").read_text().splitlines()}
     steps = Counter(run.rpartition(" ")[0] for run in runs)
     assert set(steps.values()) == {1}
-    for n in ends.keys() - {*given_up}:
-        assert (ends[n], steps[f"{n} charge"], steps[f"{n} ship"]) == (["done"], 1, 1)
+    for n, end in ends.items():
+        assert (end, steps[f"{n} charge"], steps[f"{n} ship"]) == (["done"], 1, 1)
     assert not any(step.endswith("refund") for step in steps)
     for n, line in enumerate(lines):
         due = [str(number) for number in team.sent if number % LINES == n]
-        assert line == [number for number in due if number in line]
-        assert len(due) - len(line) == set_aside.count((f"line {n}",))
+        assert line == due

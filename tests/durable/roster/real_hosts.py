@@ -1,6 +1,5 @@
 """Real processes of `cluster-cli run` for the tests of the roster."""
 
-import json
 import signal
 import subprocess
 import sys
@@ -11,7 +10,7 @@ import trio
 from trio.to_thread import run_sync
 
 from clusterkit import create_client
-from tests.durable.hosts import COOKIE, ROOT, environment, until_hosted_by
+from tests.durable.hosts import COOKIE, environment, until_hosted_by
 from tests.waiting import eventually
 
 APP = """
@@ -52,7 +51,7 @@ class Site:
             process.kill()
             process.communicate()
 
-    async def start(self, name, *options, package=ROOT, inside=(), variables=PATIENT):
+    async def start(self, name, *options, inside=(), variables=PATIENT):
         """Start a host; `inside` is a command that runs it."""
         words = ["run", name, "--port", "0", "--store", self.store]
         words += ["--state", f"{name}.state", "--entity", "app:Export", *options]
@@ -60,7 +59,7 @@ class Site:
             process = self.processes[name] = subprocess.Popen(  # noqa: ASYNC220
                 [*inside, sys.executable, "-m", "clusterkit", *words],
                 cwd=self.folder,
-                env=environment(package) | variables,
+                env=environment() | variables,
                 stdout=subprocess.PIPE,
                 stderr=log,
             )
@@ -129,12 +128,3 @@ class Site:
             ]
 
         return (await eventually(lines))[0]
-
-    async def command(self, *words, package=ROOT):
-        done = await trio.run_process(
-            [sys.executable, "-m", "clusterkit", *words],
-            cwd=self.folder,
-            env=environment(package),
-            capture_stdout=True,
-        )
-        return json.loads(done.stdout)["data"]

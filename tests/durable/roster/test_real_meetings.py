@@ -10,12 +10,9 @@ from tests import certificates
 from tests.durable.hosts import environment, until_hosted_by
 from tests.durable.roster.real_hosts import PATIENT, Site
 from tests.promises import Promise
-from tests.store.fixtures import release_or_skip
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
-
-RELEASE_WITHOUT_ROSTER = "3191d280"
 
 
 def once(keys):
@@ -105,19 +102,16 @@ async def test_hosts_meet_and_take_over_behind_a_pooler(tmp_path, pgbouncer_url)
 
 
 async def test_a_ring_with_a_host_that_has_no_roster(tmp_path, postgres_url):
-    old = release_or_skip(RELEASE_WITHOUT_ROSTER)
     with Site(tmp_path, postgres_url) as site:
-        await site.start("old", package=old)
-        await site.start("a", "--meet", site.addresses["old"])
+        await site.start(
+            "odd", variables=PATIENT | {"CLUSTERKIT_CONFIG_ROSTER": "false"}
+        )
+        await site.start("a", "--meet", site.addresses["odd"])
         await site.start("b")
-        keys = await site.begin(["old", "a", "b"])
+        keys = await site.begin(["odd", "a", "b"])
         assert site.starts() == once(keys)
-        await site.command("store", "check", postgres_url, package=old)
-        port = site.addresses["old"].rpartition(":")[2]
-        found = await site.command("entity", "list", "export", "-p", port, package=old)
-        assert len(found["keys"]) == 6
-        await site.end("old", signal.SIGKILL)
-        await eventually(lambda: site.starts_of(keys["old"]) == 4)
+        await site.end("odd", signal.SIGKILL)
+        await eventually(lambda: site.starts_of(keys["odd"]) == 4)
         assert site.starts_of(keys["a"] + keys["b"]) == 4
 
 

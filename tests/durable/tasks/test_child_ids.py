@@ -1,4 +1,4 @@
-"""The steps of a child keep their `message_id` through a restore, and beside 0.5.0 and 0.6.0."""
+"""The steps of a child keep their `message_id` through a restore, and through an upgrade."""
 
 import shutil
 import signal
@@ -6,7 +6,7 @@ import signal
 import pytest
 import trio
 
-from tests.durable.hosts import ROOT, Hosts
+from tests.durable.hosts import Hosts
 from tests.durable.tasks import payroll_app
 from tests.durable.tasks.payroll_app import Payroll, Wage, payments
 from tests.durable.world import insist
@@ -59,17 +59,15 @@ async def test_a_restored_saga_starts_its_children_with_the_same_ids(
         assert first == restored != next_run
 
 
-@pytest.mark.parametrize("way", ["upgrade", "rollback"])
 @pytest.mark.parametrize("other", ["release_without_names", "release_without_undos"])
-async def test_a_child_keeps_its_ids_on_the_other_release(
-    postgres_url, tmp_path, request, other, way
+async def test_a_child_keeps_its_ids_through_an_upgrade(
+    postgres_url, tmp_path, request, other
 ):
-    packages = request.getfixturevalue(other), ROOT
-    first, second = packages if way == "upgrade" else packages[::-1]
+    old = request.getfixturevalue(other)
     shutil.copy(payroll_app.__file__, tmp_path / "wages.py")
     (tmp_path / "hold").touch()
     with Hosts(tmp_path, postgres_url) as hosts:
-        await hosts.start("one", "wages:Payroll", "wages:Wage", package=first)
+        await hosts.start("one", "wages:Payroll", "wages:Wage", package=old)
         async with hosts.client() as client:
             payroll = client.entity(Payroll, "june")
             await insist(payroll.call, Payroll.begin)
@@ -77,7 +75,7 @@ async def test_a_child_keeps_its_ids_on_the_other_release(
             await until(lambda: payments(tmp_path))
             await hosts.end("one", signal.SIGKILL)
             (tmp_path / "hold").unlink()
-            await hosts.start("one", "wages:Payroll", "wages:Wage", package=second)
+            await hosts.start("one", "wages:Payroll", "wages:Wage")
             await until_paid(payroll)
     found = payments(tmp_path)
     assert (len(found["ann"]), len({*found["ann"]}), len(found["tax"])) == (2, 1, 1)

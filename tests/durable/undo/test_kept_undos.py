@@ -1,14 +1,10 @@
-"""Every release has to finish the undos that the first with them left. 0.5.0 leaves them alone.
+"""Every release has to finish the undos that the first with them left.
 
 `python -m tests.durable.undo.test_kept_undos FOLDER` writes files for a new format.
 """
 
-import json
 import shutil
-import sqlite3
-import subprocess
 import sys
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -17,10 +13,9 @@ import trio
 
 from clusterkit import DurableEntity, Limit, Rejected, StepFailed, Undo, call, saga
 from clusterkit.composition.commands.tasks import TasksCommand
-from tests.durable.hosts import ROOT, Hosts, environment
+from tests.durable.hosts import ROOT
 from tests.durable.inspection.repairs import TOOL
 from tests.durable.kept_stores import killed_after, main, until_rows
-from tests.durable.world import insist
 from tests.promises import Promise
 from tests.store.nodes import node_with
 
@@ -39,20 +34,6 @@ UNDONE = {
     "child": ["car 2", "room 1"],
 }
 """What the new release does for each key."""
-
-WITHOUT_UNDOS = """
-from clusterkit import DurableEntity, call, saga
-
-class Trip(DurableEntity[list[str]], kind="trip"):
-    @saga(public=True)
-    async def book(self, run) -> str:
-        return ""
-
-    @call
-    async def cancel(self):
-        await self.book.cancel()
-        self.state.append("seen")
-"""
 
 
 class Trip(DurableEntity[list[str]], kind="trip"):
@@ -138,45 +119,6 @@ async def test_a_kept_dump_works(postgres):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
     postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))
     await use_kept(f"{postgres.url()}&schema={SCHEMA}")
-
-
-def rows_of_tasks(path):
-    queries = "select * from ck_task", "select * from ck_answer where id like 's%'"
-    with closing(sqlite3.connect(path)) as connection:
-        return [sorted(connection.execute(query)) for query in queries]
-
-
-@Promise("neighbouring-releases-cooperate")
-async def test_the_release_without_undos_leaves_them_alone(
-    tmp_path, sqlite_url, release_without_undos
-):
-    before = rows_of_tasks(shutil.copy(KEPT / "store.db", sqlite_url))
-    (tmp_path / "old.py").write_text(WITHOUT_UNDOS)
-    with Hosts(tmp_path, sqlite_url) as hosts:
-        await hosts.start("one", "old:Trip", package=release_without_undos)
-        async with hosts.client() as client:
-            for key in UNDONE:  # it loads them, and commits
-                await insist(client.entity(Trip, key).call, Trip.cancel)
-        await hosts.end("one")
-    assert "task_unknown" in (tmp_path / "one.log").read_text()
-    with Promise("neighbouring-releases-cooperate"):
-        assert rows_of_tasks(sqlite_url) == before
-        await use_kept(sqlite_url)
-
-
-@Promise("neighbouring-releases-cooperate")
-def test_other_sagas_make_the_same_commits_as_on_that_release(release_without_undos):
-    command = [sys.executable, Path(__file__).with_name("plain_writes.py")]
-    new, old = (
-        json.loads(subprocess.check_output(command, env=environment(package)))
-        for package in (ROOT, release_without_undos)
-    )
-    assert new.keys() == {"steps", "parent", "child", "asked"}
-    # A child's step says that it has no deadline, since an older one may have one.
-    new["parent"] = [w.replace('"has_timeout":false,', "") for w in new["parent"]]
-    # And the name of a child's row differs: `/run` keeps a host of 0.4.0 away from it.
-    marked = [write.replace("/child", "/run/child") for write in old["child"]]
-    assert new == old | {"child": marked}
 
 
 async def write(url):

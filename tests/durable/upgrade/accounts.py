@@ -1,7 +1,4 @@
-"""An application of the earlier release. Each effect adds a line to an account's journal.
-
-0.6.0 runs this file too, as long as no request uses a pause or a priority.
-"""
+"""An application of the earlier release. Each effect adds a line to an account's journal."""
 
 import asyncio  # noqa: TID251 - the application runs on it
 import os
@@ -12,13 +9,13 @@ from uuid import UUID, uuid4
 from pydantic import BaseModel, Field
 from sqlalchemy import create_engine, text
 
+import clusterkit
 from clusterkit import (
     Limit,
     Log,
     Reminder,
     TaskRun,
     Undo,
-    __version__,
     aio,
     call,
     cast,
@@ -28,6 +25,7 @@ from clusterkit import (
     task,
 )
 
+RELEASE = Path(clusterkit.__file__).parents[1].name
 KEYS = [*map(str, range(12)), *(str(UUID(int=number)) for number in range(12))]
 TILL = Limit("till", concurrency=2)
 PRESS = Limit("press", concurrency=1)
@@ -47,7 +45,7 @@ def sell(db, line: str) -> str:
 
 
 def mailbox(key: str) -> Limit:
-    return Limit("mail")[key]  # 0.6.0 would refuse this at import, as it has no number
+    return Limit("mail")[key]
 
 
 def append(file: str, line: str) -> None:
@@ -117,7 +115,7 @@ class Account(aio.DurableEntity[Books], kind="account"):
     def stumble(self, text: str, release: str = "") -> None:
         """Fail until this has been tried before, by that release if one is given."""
         has_tried = f"{text} {release}" in Path("tries").read_text()
-        append("tries", f"{text} {__version__}")
+        append("tries", f"{text} {RELEASE}")
         if not has_tried:
             raise OSError("not yet")
         self.write(text)
@@ -169,10 +167,6 @@ class Account(aio.DurableEntity[Books], kind="account"):
         await run.update("sold", self.write, f"{sold} sold")
         await run.sleep("wait", 5)
         await run.update("shipped", self.write, f"{sold} shipped")
-
-    @call
-    async def start_export(self, line: str) -> None:
-        await self.export.start(line, self.key)
 
     @saga(public=True)
     async def export(self, run: TaskRun, line: str, to: str) -> int:

@@ -1,10 +1,9 @@
 """Keeps the accounts busy until SIGTERM, on either release of clusterkit.
 
-    python caller.py NAME client|node all|plain ADDRESS…
+    python caller.py NAME client|node ADDRESS…
 
 It appends each request to `requests.jsonl`, with the lines that it must cause, and repeats
-the requests of other callers. Any error ends it. `plain` leaves out pauses and priorities,
-which 0.6.0 lacks.
+the requests of other callers. Any error ends it.
 """
 
 import asyncio  # noqa: TID251 - the application runs on it
@@ -22,7 +21,7 @@ from accounts import KEYS, Account, Note, Order, Tally, engine, mailbox
 
 from clusterkit import aio, blocking
 
-NAME, ROLE, LOAD, *NODES = sys.argv[1:]
+NAME, ROLE, *NODES = sys.argv[1:]
 RUN = f"{NAME}-{uuid4().hex[:6]}"
 REQUESTS = Path("requests.jsonl")
 WORKERS = 5
@@ -146,8 +145,7 @@ async def work(node, number, stop):
     """Take the actions in turn, so that a round of the workers has each of them."""
     actions = [use_old_feature, order, cast, use_old_feature, export, repeat]
     actions += [use_old_feature, stumble, call_without_key, queue, undo, cast]
-    if LOAD == "all":
-        actions += [rush, pause, order]
+    actions += [rush, pause, order]
     loop = asyncio.get_running_loop()
     for serial in count():
         action, began = actions[(3 * number + serial) % len(actions)], loop.time()
@@ -201,5 +199,5 @@ async def main():
 
 
 logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
-random.seed(f"{NAME} {LOAD}")
+random.seed(NAME)
 asyncio.run(main())

@@ -1,4 +1,4 @@
-"""Overload between real processes, also with release 0.4.0 at either end.
+"""Overload between real processes.
 
 This file is also their program:
 
@@ -22,7 +22,6 @@ from clusterkit import aio, blocking, call
 from clusterkit.errors import CallTimeout
 
 ROOT = Path(__file__).parents[3]
-WITHOUT_REFUSALS = "de6b297f"
 COST, TIMEOUT, CALLS = 0.05, 0.5, 100
 
 
@@ -110,16 +109,9 @@ def from_threads(address):
     return results
 
 
-@pytest.fixture(scope="module")
-def releases():
-    from tests.store.fixtures import release_or_skip
-
-    return {"new": ROOT, "old": release_or_skip(WITHOUT_REFUSALS)}
-
-
 @contextmanager
-def program(release, *arguments):
-    env = {**os.environ, "PYTHONPATH": str(release)}
+def program(*arguments):
+    env = {**os.environ, "PYTHONPATH": str(ROOT)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen(
         [sys.executable, __file__, *arguments], env=env, **pipes
@@ -130,20 +122,11 @@ def program(release, *arguments):
             run.kill()
 
 
-@pytest.mark.parametrize(
-    ("hosting", "calling", "front", "refusal"),
-    [
-        ("new", "new", "threads", {"not run"}),
-        ("new", "old", "asyncio", {"unknown"}),
-        ("old", "new", "asyncio", set()),
-    ],
-)
-def test_calls_keep_their_order_and_no_refused_one_runs(
-    releases, tmp_path, hosting, calling, front, refusal
-):
+@pytest.mark.parametrize("front", ["asyncio", "threads"])
+def test_calls_keep_their_order_and_no_refused_one_runs(tmp_path, front):
     with (
-        program(releases[hosting], "host", tmp_path) as address,
-        program(releases[calling], front, address) as output,
+        program("host", tmp_path) as address,
+        program(front, address) as output,
     ):
         results = json.loads(output)
     seen = set()
@@ -154,7 +137,7 @@ def test_calls_keep_their_order_and_no_refused_one_runs(
         assert answered <= set(ran) - refused
         assert not refused & set(ran)
         seen |= {ends[number][0] for number in refused}
-    assert seen == refusal
+    assert seen == {"not run"}
 
 
 if __name__ == "__main__":

@@ -1,12 +1,9 @@
-"""`entities` and `top` name a host that waits, and still work with 0.8.0."""
+"""`entities` and `top` name a host that waits."""
 
 import pytest
 
 from tests.durable.roster.apps import Idler
-from tests.store.fixtures import release_or_skip
 from tests.waiting import eventually
-
-WITHOUT_WAITS = "3191d280"
 
 
 @pytest.fixture
@@ -30,23 +27,3 @@ async def test_the_healthy_host_names_one_with_a_wrong_cookie(cli, stray, monkey
     [wait] = (await cli("-p", a.port, "entities", "export")).data["waits"]
     assert member["report"]["waits"] == [wait]
     assert (wait["peer"], wait["kinds"]) == (a.address, ["export"])
-
-
-async def test_the_tool_of_0_8_0_ignores_waits(program, stray, monkeypatch, home):
-    monkeypatch.setenv("PYTHONPATH", str(release_or_skip(WITHOUT_WAITS)))
-    ran = await program("-p", stray[0].port, "top", "--once", cwd=home)
-    assert (ran.status, "export/*" in ran.out, "waits" in ran.out) == (0, True, False)
-
-
-async def test_a_node_of_0_8_0_reports_no_waits(cli, foo, process, monkeypatch, home):
-    monkeypatch.setenv("PYTHONPATH", str(release_or_skip(WITHOUT_WAITS)))
-    monkeypatch.chdir(home)
-    with process("run", "old", "--port", 0, "--rfactor", 3) as old:
-        old.read_line()
-        await foo.meet(f"old@127.0.0.1:{old.port}")
-        assert "waits" not in (await cli("-p", old.port, "entities")).data
-        assert (await cli("-p", foo.port, "entities")).data["waits"] == []
-        for port in (old.port, foo.port):
-            assert (await cli("-p", port, "entities", terminal=True)).status == 0
-            members = (await cli("-p", port, "top", "--json")).data["members"]
-            assert not any("invalid" in member["problem"] for member in members)

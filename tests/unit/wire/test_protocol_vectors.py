@@ -34,7 +34,7 @@ from clusterkit.wire.values.stream_values import decode_value, encode_open
 from . import protocol_vectors as spec
 
 VECTORS = {k: bytes.fromhex(v) for k, v in json.loads(spec.FILE.read_text()).items()}
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "wire-protocol.md"
+PAGE = Path(__file__).parents[3] / "docs" / "internals" / "wire-protocol.md"
 LIMITS = Limits(
     max_message=2**24,
     window_bytes=2**22,

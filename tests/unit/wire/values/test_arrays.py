@@ -372,7 +372,7 @@ def test_only_an_array_that_arrives_imports_numpy():
 
 
 def test_the_page_shows_the_bytes_of_an_array():
-    page = Path(__file__).parents[4] / "docs" / "reference" / "wire-protocol.md"
+    page = Path(__file__).parents[4] / "docs" / "internals" / "wire-protocol.md"
     assert f"    {stored(np.array([1, 2], '<i2')).hex()}\n" in page.read_text()
 
 

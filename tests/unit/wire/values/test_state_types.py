@@ -5,8 +5,6 @@ import ipaddress
 import json
 import logging
 import random
-import subprocess
-import sys
 from collections import Counter, OrderedDict, deque
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field, make_dataclass
@@ -95,11 +93,9 @@ class Isbn:
         )
 
 
-OLD_KEYS = [
+KEY_VALUES = [
     *(None, True, 7, 1.5, "text", b"\0", Decimal("1.10"), UUID(int=1), Tone.LOW),
     *(datetime(2026, 7, 1, tzinfo=BERLIN), date(2026, 7, 1), timedelta(1, 2, 3)),
-]
-NEW_KEYS = [
     *(time(2), time(2, 0, 0, 5, BERLIN), time(2, tzinfo=UTC), BERLIN, 1 - 2j),
     *(Fraction(1, 3), Path("/a/b c"), PureWindowsPath("C:/a")),
     *map(ipaddress.ip_address, ("192.0.2.1", "2001:db8::1")),
@@ -109,7 +105,7 @@ NEW_KEYS = [
     PostgresDsn("postgresql://me:sesame@a:1,b:2/shop"),
     *(SecretStr("sesame"), SecretBytes(b"sesame\xff")),
 ]
-KEYS = [(type(value), value) for value in OLD_KEYS + NEW_KEYS]
+KEYS = [(type(value), value) for value in KEY_VALUES]
 ALL = [
     *KEYS,
     *(
@@ -314,29 +310,3 @@ def test_what_an_earlier_release_sent_is_sent_as_before():
     assert carry(cached).file is None
     register(Fraction, encode=float, decode=Fraction)
     assert msgpack.packb(["Fraction", 0.5]) in encode(Fraction(1, 2))
-
-
-READER = """
-import sys
-from clusterkit.wire.codec import Codec
-from clusterkit.wire.validation import holds_undecodable
-for line in sys.stdin:
-    value = Codec(2**20).decode(b"\\x91" + bytes.fromhex(line))[0]
-    print(getattr(holds_undecodable(value), "reason", "read"))
-"""
-
-
-def test_0_4_0_names_the_class_that_it_lacks(release_without_holds):
-    new = [*NEW_KEYS, *({key: 1} for key in NEW_KEYS), deque(), Counter()]
-    old = {(key, 1): {key: 1} for key in OLD_KEYS if key is not Tone.LOW}
-    said = subprocess.run(
-        [sys.executable, "-c", READER],
-        input="\n".join(encode(value).hex() for value in [old, *new]),
-        cwd=release_without_holds,
-        capture_output=True,
-        text=True,
-        check=True,
-    ).stdout.splitlines()
-    assert (said[0], len(said)) == ("read", 1 + len(new))
-    assert "class 'datetime time' is not registered on this node" in said[1]
-    assert all(line.endswith("is not registered on this node") for line in said[1:])
