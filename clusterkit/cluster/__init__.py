@@ -1,6 +1,6 @@
 """The protocols between members: ring, gossip, membership, state and services.
 
-`core` makes their decisions without I/O. This package gives it messages and time, through
+`core` makes their decisions without I/O. This package gives `core` messages and time, through
 actors with reserved names that each node runs. So the protocols use the same links as the
 program's own messages.
 

@@ -1,6 +1,6 @@
 """Names of the actors that every node runs for itself.
 
-They are kept apart from the actors, so that a caller need not import those.
+They are kept apart from the actors, so that a caller need not import the actors' modules.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ CLIENTS: Final = "_clients"
 """Shows the cluster to clients: `client_server`."""
 
 ENTITIES: Final = "_entities"
-"""Passes keys between the hosts of entities, and runs only there."""
+"""Passes keys between the hosts of entities, and runs only on those hosts."""
 
 IN_BACKGROUND: Final = frozenset({STATE, MEMBERS})
 """Actors that call each other continuously, whatever the application does."""

@@ -34,7 +34,7 @@ class Shutdown:
         return self._over.is_set()
 
     async def wait(self) -> None:
-        """Wait until the node has shut down; do not start it."""
+        """Wait until the node has shut down; do not start the shutdown."""
         await self._over.wait()
 
     def at_end(self, function: Callable[[], object]) -> None:
@@ -54,7 +54,8 @@ class Shutdown:
         """Shut the node down, or wait until another caller has done so.
 
         Args:
-            end: Takes the steps; called unless another caller's is running.
+            end: Runs the steps of the shutdown; called unless another caller's `end` is
+                running.
 
         Cancellation:
             Cancels `end`. The next caller starts it again.

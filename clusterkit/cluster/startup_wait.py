@@ -29,7 +29,8 @@ class Arrival:
     It sends nothing unless a task waits.
 
     Attributes:
-        began: When the node began to look for the others; until then, when it was made.
+        began: When the node began to look for the others; until then, when this object was
+            created.
         discovers: Whether it has sources of addresses besides its seeds.
     """
 
@@ -46,7 +47,7 @@ class Arrival:
         self._anti_entropy = anti_entropy
         self.began = trio.current_time()
         self.discovers = False
-        self._deadline = -inf  # nobody waits before `begin`: the start may need them
+        self._deadline = -inf  # a wait before `begin` could block the node's start
         self._over: trio.Event | None = None
 
     def __repr__(self) -> str:
@@ -64,7 +65,8 @@ class Arrival:
     async def wait(self) -> None:
         """Wait until the node has what its neighbours know, or has reached none.
 
-        It returns `down_after` seconds after the node's start at the latest, plus stalls.
+        It returns `down_after` seconds after the node's start at the latest, plus any time
+        for which the node has stalled.
         """
         await trio.lowlevel.checkpoint()
         if trio.current_time() >= self._deadline:
@@ -78,10 +80,10 @@ class Arrival:
             await self._over.wait()
 
     async def wait_for_member(self, name: str) -> None:
-        """Wait while a node that this one does not know may be in the ring of a seed.
+        """Wait while `name` is not a member, but may be in a ring that is yet to be met.
 
-        A failed dial does not end the wait, since the next may succeed. It has the limit
-        of `wait`.
+        A failed dial does not end the wait, since the next may succeed. The time limit is
+        the same as for `wait`.
         """
         gossip, deadline = self._gossip, self.began + self._kernel.config.down_after
         with AwakeTimeout(max(0.0, deadline - trio.current_time())):

@@ -1,7 +1,7 @@
 """SIGTERM and SIGHUP between the start of a program and `serve_forever`.
 
-By default SIGHUP would kill the program in that time, and SIGTERM would be lost if it
-is process 1 of a container. So `cluster-cli` calls `hold` before anything else. This
+By default SIGHUP would kill the program in that time, and SIGTERM would be lost if the
+program is process 1 of a container. So `cluster-cli` calls `hold` before anything else. This
 module imports nothing slow for that reason. It also keeps the signals of a forked child
 apart from those of its parent.
 """
@@ -22,9 +22,10 @@ if TYPE_CHECKING:
 HELD_SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
 
 REPEAT_TIME: Final = 0.5
-"""Seconds after a request to stop in which another signal only repeats it. systemd signals
-all processes of a service, and a parent such as `uv run` passes its own signal on. After a
-quick shutdown, `serve_forever` keeps its handlers for the rest of this time."""
+"""Seconds after a request to stop in which another signal counts as the same request. Such
+duplicates occur because systemd signals all processes of a service, and a parent such as
+`uv run` passes its own signal on. After a quick shutdown, `serve_forever` keeps its handlers
+for the rest of this time."""
 
 _before: dict[int, Any] = {}
 """The handlers that this process had before those of clusterkit."""
@@ -81,12 +82,12 @@ class EarlySignals:
         self._repeats_until = 0.0
         for number in HELD_SIGNALS:
             _before[number] = signal.signal(number, self._handle)
-        # `env --block-signal` keeps them for this moment, while Python itself starts.
+        # `env --block-signal` can keep these signals pending while Python itself starts.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, HELD_SIGNALS)
         atexit.register(self._ignore_repeats)
 
     def supervise(self) -> None:
-        """Leave a second signal and a closed terminal to the parent process.
+        """Ignore a second signal and a closed terminal: the parent process handles them.
 
         A signal to a whole group of processes arrives twice: the parent passes it on.
         """
@@ -99,7 +100,7 @@ class EarlySignals:
         self._repeats_until = monotonic() + REPEAT_TIME
 
     def note_ending(self) -> None:
-        """Let the next signal, Ctrl-C too, count as a second one: the node has ended."""
+        """Treat the next stop signal or Ctrl-C as a second signal: the node has stopped."""
         self._acted = True
         self.hold_interrupts()
 
@@ -108,7 +109,7 @@ class EarlySignals:
         _before.setdefault(signal.SIGINT, signal.signal(signal.SIGINT, self._handle))
 
     def _ignore_repeats(self) -> None:
-        """Python drops its handlers before the process ends, but a signal stays ignored."""
+        """Ignore duplicate signals at exit, when Python drops handlers but keeps `SIG_IGN`."""
         if monotonic() < self._repeats_until:
             for number in (*HELD_SIGNALS, signal.SIGINT):
                 signal.signal(number, signal.SIG_IGN)
@@ -118,7 +119,7 @@ class EarlySignals:
             self.reload = True
         elif self._acted:
             if not self.is_supervised and monotonic() > self._repeats_until:
-                os._exit(1)  # as a second signal does later
+                os._exit(1)  # as a second signal does in `serve_forever`
         else:
             self.ended = True
             self._act()
@@ -130,7 +131,7 @@ class EarlySignals:
 
     @contextmanager
     def ending(self, end: Callable[[], object]) -> Iterator[None]:
-        """Call `end` at the first signal that ends the node, even if it has come.
+        """Call `end` at the first signal to stop, or at once if one has already arrived.
 
         Args:
             end: Called by the signal handler, between any two steps of the program.
@@ -143,9 +144,10 @@ class EarlySignals:
             self._end = None
 
     def release(self) -> None:
-        """Restore the handlers from before, and repeat a signal that had no effect.
+        """Restore the previous handlers, and resend a signal that was not acted upon.
 
-        After a request to stop they stay, so that another signal has its usual status.
+        After a request to stop this object's handlers stay installed, so that a second
+        signal gives the usual exit status.
         """
         if self._repeats_until:
             self.note_ending()
@@ -170,11 +172,11 @@ def _exit(number: int, _: object) -> None:
 
 
 held: EarlySignals | None = None
-"""Those of this process, from `hold` to `release`."""
+"""The `EarlySignals` of this process, between the calls of `hold` and `release`."""
 
 
 def hold() -> None:
-    """Keep SIGTERM and SIGHUP until the program can act upon them."""
+    """Defer SIGTERM and SIGHUP until the program can act upon them."""
     global held  # noqa: PLW0603 - a process has its signals once
     held = EarlySignals()
 
@@ -191,8 +193,9 @@ def release() -> None:
 def restored_in_children(*numbers: int) -> Iterator[None]:
     """Restore the current handlers in children that are forked within the block.
 
-    Otherwise a child would have the handlers, but no event loop that acts upon them,
-    and SIGTERM (`Process.terminate` of multiprocessing) would not end it.
+    Otherwise a child would inherit the handlers installed in the block, but no event loop
+    that acts upon them, and SIGTERM (`Process.terminate` of multiprocessing) would not end
+    it.
     """
     added = [number for number in numbers if number not in _before]
     _before.update({number: signal.getsignal(number) for number in added})
@@ -204,7 +207,7 @@ def restored_in_children(*numbers: int) -> Iterator[None]:
 
 
 def _block() -> None:
-    """Keep the signals that reach a child before `_restore`. Python would drop them."""
+    """Block signals for a fork: Python would drop those a child gets before `_restore`."""
     _masks[get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, ())
     signal.pthread_sigmask(signal.SIG_BLOCK, (*HELD_SIGNALS, signal.SIGINT))
 

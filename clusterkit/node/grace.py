@@ -1,7 +1,7 @@
 """`Grace`: how a shutdown waits for tasks, while the node goes on answering.
 
-A node that has announced its end gets no messages for entities, except those that a new owner
-redirects. So it puts the announcement off while no other node could take its work.
+A node that has announced its shutdown gets no messages for entities, except those that a new
+owner redirects. So the node delays the announcement while no other node could take its work.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ POLL_INTERVAL: Final = 0.1
 
 
 class Grace:
-    """The grace of all tasks of a node. It counts from the first call of `shutdown`.
+    """The grace period of a node's tasks, counted from the first call of `shutdown`.
 
     Args:
         runtime: The node's actors.
@@ -49,7 +49,7 @@ class Grace:
         self._began = -inf
 
     def begin(self) -> bool:
-        """Start the clock, unless it runs; return whether there are tasks to wait for."""
+        """Start the grace period, only once; return whether there are tasks to wait for."""
         now = self._runtime.now()
         self._began = began = min(self._began, now)
         if self._host is not None:
@@ -65,7 +65,7 @@ class Grace:
         return bool(graces)
 
     async def wait_while_alone(self) -> None:
-        """Wait for the tasks of those actors that have no successor."""
+        """Wait for the tasks of those actors whose work no other node could take over."""
         while not (  # noqa: ASYNC110
             all(map(self._has_successor, self._awaited()))
             and all(self._has_other_host(kind.name) for kind in self._slots())
@@ -79,7 +79,8 @@ class Grace:
             timeout: Seconds for the other steps of the shutdown.
 
         Returns:
-            The seconds that do not count as those; 0 if it has waited only for handlers.
+            The seconds waited, which do not count against `timeout`; 0 if the wait was only
+            for handlers.
         """
         host, before, has_waited = self._host, self._runtime.now(), False
         while True:

@@ -1,4 +1,4 @@
-"""What holds an event loop from outside: garbage collections, and threads with the GIL."""
+"""What blocks an event loop from outside: garbage collections, and threads with the GIL."""
 
 from __future__ import annotations
 
@@ -17,11 +17,13 @@ from clusterkit.clock import monotonic
 
 DEFAULT_INTERVAL: Final = 0.005
 SHORT_INTERVAL: Final = 0.0005
-"""Switch intervals. After each system call, the loop waits about one for each busy thread.
-An interval of 0.1 ms helps no more, and slows the threads by a quarter."""
+"""Values for `sys.setswitchinterval`. After each system call, the event loop waits about one
+interval for each busy thread. An interval of 0.1 ms helps no more, and slows the threads by
+a quarter."""
 
 BUSY_SECONDS: Final = 0.002
-"""Processor time in a moment from which a thread computes. One that only polls needs less."""
+"""A thread counts as busy if it uses more CPU time than this while `busiest_thread`
+measures. A thread that only polls uses less."""
 
 
 class CollectionTimes:
@@ -29,8 +31,9 @@ class CollectionTimes:
 
     def __init__(self) -> None:
         self._marks: deque[tuple[str, float]] = deque(maxlen=2048)
-        # The callback reads the property of its phase, which appends a mark. It has no Python
-        # code: a signal handler would run there, and a `KeyboardInterrupt` would be lost.
+        # The callback reads the property of its phase, which appends a mark. The callback
+        # runs no Python code, because a signal handler would run there, and a
+        # `KeyboardInterrupt` would be lost.
         phases = {}
         for phase in ("start", "stop"):
             marks = zip(repeat(phase), iter(monotonic, None))
@@ -38,7 +41,7 @@ class CollectionTimes:
         self.callback = partial(getattr, type("Phases", (), phases)())
 
     def seconds_since(self, since: float) -> float:
-        """Return how long the collections after a monotonic time have taken."""
+        """Return the total duration of the collections since the monotonic time `since`."""
         return sum(
             end - start
             for (phase, start), (_, end) in pairwise(self._marks.copy())
@@ -75,7 +78,7 @@ os.register_at_fork(after_in_child=_restore_in_child)
 
 
 def busiest_thread(besides: int) -> threading.Thread | None:
-    """Return the other thread that computes most in the next moment; None except on Linux."""
+    """Return the other thread that uses most CPU in the next 20 ms; None except on Linux."""
     before = _cpu_times()
     time.sleep(0.02)  # noqa: TID251 - in the thread of the watchdog
     used = {
@@ -91,7 +94,8 @@ def _cpu_times() -> dict[threading.Thread, float]:
     times = {}
     for thread in threading.enumerate():
         if sys.platform == "linux" and (number := thread.native_id):
-            # The id that `pthread_getcpuclockid` returns, which crashes for an ended thread.
-            with suppress(OSError):  # it has ended
+            # Compute the thread's clock id here, because `pthread_getcpuclockid` crashes for
+            # a thread that has ended.
+            with suppress(OSError):  # the thread has ended
                 times[thread] = time.clock_gettime(~number << 3 | 6)
     return times

@@ -39,8 +39,8 @@ class Coordination:
                 await write_report(fence=grant.token)
 
         The node renews the lease while the block runs. If it cannot, the block is
-        cancelled before the lease expires. The end of the `create_cluster` block cancels
-        it, too. The lock is never released before its block has ended.
+        cancelled before the lease expires. The end of the `create_cluster` block also
+        cancels the lock's block. The lock is never released before its block has ended.
 
         A waiter gets `StoreDown` when the store has been down for `store_timeout`, even
         with `timeout=math.inf`.
@@ -125,7 +125,7 @@ class Coordination:
             node.once("nightly-mail", send_mail, every="02:00")
             await node.once("add-column", migrate).wait()
 
-        The store's clock says when it is due. A new job first runs at its next due time.
+        The store's clock says when the job is due. A new job first runs at its next due time.
         After missed due times it runs only once, for the latest of them; see
         `JobRun.missed`. A shutdown gives a run most of `drain_timeout`, and then cancels
         it. If you change the schedule, the new schedule applies from this call on. An
@@ -133,9 +133,9 @@ class Coordination:
         after that instance has ended, until another call of `once` with the same name
         replaces it.
 
-        **Failures.** If the node of a run crashes, another node begins it again after up
+        **Failures.** If the node of a run crashes, another node begins the run again after up
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again
-        if the next one is due already; it counts as missed.
+        if the next run is due already; the earlier run counts as missed.
 
         **Threads.** A run holds the job's lock until its threads have ended, even after a
         cancellation. That covers `run_in_executor`, and `to_thread` of asyncio, anyio and

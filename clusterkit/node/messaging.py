@@ -163,7 +163,7 @@ class Messaging(Search, LimitMethods, ABC):
             check_alone(target, at, key)
         return proxy_for(cls, target)
 
-    # `call` and `cast` are no `async def`: in a thread without an event loop their
+    # `call` and `cast` are not `async def`: in a thread without an event loop their
     # coroutine would never run, and nothing would be sent. So they raise at once there.
 
     def call(
@@ -453,13 +453,13 @@ class Messaging(Search, LimitMethods, ABC):
 
 
 def runtime_of(node: Messaging) -> Runtime:
-    """Return the runtime of a node, for the fronts that use it from other threads."""
+    """Return the runtime of a node, for front ends such as `blocking` and the dashboard."""
     return node._runtime  # noqa: SLF001
 
 
 for _name, _method in (vars(Search) | vars(LimitMethods) | vars(Messaging)).items():
-    # Python warns of a coroutine that was never awaited, and names it as its function
-    # is named. The program knows the method by the name of the subclass.
+    # Python's "never awaited" warning shows the function's `__qualname__`. Programs know
+    # these methods as those of `ClusterNode`, so show that name.
     if iscoroutinefunction(_method):
         _method.__qualname__ = f"ClusterNode.{_name.removeprefix('_')}"
 

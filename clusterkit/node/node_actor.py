@@ -47,7 +47,7 @@ def node_actor(
         cookies: The node's cookies.
         codec: Encodes the answers.
         tables: What the node tells about itself, by the name of the query.
-        optional: Its optional parts.
+        optional: The node's optional parts.
     """
     server = GenServer()
 
@@ -136,7 +136,7 @@ def _expecting_casts(server: GenServer) -> Callable[[object, object, object], An
         try:
             runtime.local(actor).expect_cast(event, args)
         except CallError as error:
-            return to_fault(error)  # not raised: it is no error of this call
+            return to_fault(error)  # not raised: this call itself has succeeded
         return None
 
     return expect_cast

@@ -21,7 +21,7 @@ class EntityStatistics:
         active: Entities that are on this node now.
         mailbox: Messages that wait for them.
         handled: Messages that entities of this kind have handled on this node.
-        started: How often one was started.
+        started: How often an entity of this kind was started.
         moved: How often one has left for another node.
         crashed: How often one has crashed, or could not start or save.
         lost: Values that were dropped; see `events.EntityLost`.
@@ -65,12 +65,12 @@ class NodeStatistics:
         rejected: Refused frames and handshakes, by reason.
             `tls`: an end has no TLS, or no accepted certificate. `cookie`: the cookie
             is wrong, or a TLS connection was relayed. `guessing`: the proof was not
-            checked, after many wrong ones from its address. `ring`: the node is in
-            another ring. `name`: its name is taken. `incarnation`: it is an older
-            process of a node that has restarted. `given_up`: its link was given up for
-            what it sent. `version`: there is no common protocol version. `seal`,
-            `size`, `protocol`: a frame had a wrong signature or size, or broke the
-            protocol. `timeout`: the handshake took too long.
+            checked, because many wrong proofs had come from the peer's address. `ring`: the
+            node is in another ring. `name`: its name is taken. `incarnation`: it is an older
+            process of a node that has restarted. `given_up`: the link was given up because
+            of what the peer sent. `version`: there is no common protocol version. `seal`,
+            `size`, `protocol`: a frame had a wrong signature or size, or broke the protocol.
+            `timeout`: the handshake took too long.
         handshakes: Handshakes in progress.
         loop_lag: Longest time in the last minute for which the event loop was blocked,
             in seconds.

@@ -1,7 +1,7 @@
 """Remembers over restarts that an operator keeps the node offline.
 
-It is a file beside the state file, whose format has no place for it. Operators may edit
-it by hand while the node is stopped.
+The status has its own file next to the state file, whose format has no field for it.
+Operators may edit the status file by hand while the node is stopped.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class StatusFile:
     """The status file of one node. Use it while the state file is locked.
 
     Args:
-        disk: The disk that has it.
+        disk: The disk that holds the file.
         state: Path of the state file; None if there is none. Then nothing is saved.
 
     Attributes:
@@ -68,7 +68,7 @@ class StatusFile:
         self.offline = self._saved = word == "offline"
 
     async def save(self) -> None:
-        """Write `offline`, unless the file says so already.
+        """Save the attribute `offline`, unless the file already has that value.
 
         Raises:
             StateError: The disk refused the write.

@@ -28,7 +28,7 @@ def checked_actors(actors: object) -> dict[str, ActorFactory]:
     """Return the actors to start, by name.
 
     Raises:
-        ConfigError: It does not map names to actors, or a name is invalid.
+        ConfigError: `actors` does not map names to actors, or a name is invalid.
         NameTaken: A name is reserved for the node.
     """
     if actors is None:
@@ -78,7 +78,7 @@ def checked_advertise(bind: Address, advertise: object) -> Address | None:
         advertise: The option.
 
     Raises:
-        ConfigError: It is not `host` or `host:port`, or other nodes cannot dial it.
+        ConfigError: `advertise` is not `host` or `host:port`, or other nodes cannot dial it.
     """
     if advertise is None:
         refuse_unspecified(bind.host)
@@ -113,7 +113,7 @@ def checked_tls(tls: object, host: str | None) -> CurrentCredentials | None:
         host: The advertised host of this node; None for a client.
 
     Raises:
-        ConfigError: It is not a `Tls` or `TlsContexts`, or cannot be used.
+        ConfigError: `tls` is not a `Tls` or `TlsContexts`, or cannot be used.
     """
     if tls is None:
         return None

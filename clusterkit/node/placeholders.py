@@ -48,7 +48,7 @@ def filled_name(name: object, what: str, rng: Random, room: int = MAX_NAME) -> s
 
 
 def random_digits(rng: Random) -> str:
-    """Return digits that tell a name from all others of its kind."""
+    """Return random hexadecimal digits, to make a name unique."""
     return f"{rng.getrandbits(4 * DIGITS):0{DIGITS}x}"
 
 
@@ -60,7 +60,8 @@ def differs_by_process(name: object) -> bool:
 def _host(room: int) -> str:
     """Return this machine's name as a part of a node's name.
 
-    If it has to be changed or cut, a hash follows, so that machines stay apart.
+    If the machine's name has to be changed or shortened, a hash of it is appended, so that
+    different machines still get different names.
     """
     host = socket.gethostname()
     valid = re.sub(r"[^A-Za-z0-9_.-]+", "-", host).lstrip("_.-")

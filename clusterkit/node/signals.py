@@ -1,4 +1,4 @@
-"""The signals that begin a shutdown, cut it, or reload the cookies."""
+"""The signals that begin a shutdown, abort it, or reload the cookies."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ HANDLED_SIGNALS: Final = (*STOP_SIGNALS, signal.SIGHUP)
 """The signals that `serve_forever` handles."""
 
 REPEAT_STEPS: Final = 5
-"""Steps in which `REPEAT_TIME` is counted. A blocked loop uses up only one of them, so a
-signal that is read late still counts as repeated."""
+"""The number of short waits into which `REPEAT_TIME` is split. A blocked event loop uses up
+only one of them, so a signal that is read late still counts as repeated."""
 
 
 async def in_foreground(
@@ -35,7 +35,7 @@ async def in_foreground(
 
     Args:
         ending: The node's shutdown.
-        shutdown: Starts it and waits for it.
+        shutdown: Starts the shutdown and waits for it.
         reload: Reads the cookie file again at SIGHUP; raises nothing.
         say: Called before `shutdown`.
         task_status: Started when signals are handled.
@@ -69,7 +69,7 @@ async def in_foreground(
             if early is None or not early.is_supervised:
                 nursery.start_soon(_exit_on_second_signal, signals, ending)
             await shutdown()
-            if early is None:  # otherwise its handlers take over
+            if early is None:  # otherwise the handlers of `early` take over
                 await trio.sleep_until(lingers_until)
             nursery.cancel_scope.cancel()
 
@@ -112,4 +112,4 @@ async def until_second_signal(signals: AsyncIterator[int]) -> None:
             async for _ in signals:
                 pass
     while await anext(signals) not in STOP_SIGNALS:
-        pass  # a node that ends needs no new cookies
+        pass  # a node that is shutting down needs no new cookies

@@ -1,9 +1,9 @@
 """Detects handlers that block the event loop, and logs which actor it was.
 
 A handler that computes for a second stops all actors and links of its node. A task that
-sleeps for `BEAT` seconds at a time measures how late it wakes up. While it is late, a
-thread finds the actor that runs, and the line at which the event loop's thread is. So
-handling a message costs no extra time.
+sleeps for `BEAT` seconds at a time measures how late it wakes up. While that task is
+overdue, a thread finds the actor that runs, and the line at which the event loop's thread
+is. So handling a message costs no extra time.
 
 The cause may also be many short handlers in one pass of the loop, a garbage collection, or
 threads that compute. While such threads delay the loop, the watchdog shortens the
@@ -49,7 +49,8 @@ LATELY: Final = 600
 """Number of measurements that `lag` covers: those of one minute."""
 
 BUSY_SHARE: Final = 0.1
-"""Share of a core from which other threads count as busy. A loaded machine gives little."""
+"""Share of a core above which other threads count as busy. It is low because threads get
+little CPU time on a loaded machine."""
 
 THREADS: Final = {
     "cause": "other threads hold the GIL",
@@ -70,7 +71,7 @@ class Watchdog:
 
     Args:
         registry: The node's actors and entities.
-        held_after: Seconds of blocking from which it is logged.
+        held_after: A warning is logged if the loop is blocked for at least this many seconds.
     """
 
     def __init__(self, registry: Registry, held_after: float) -> None:
@@ -129,21 +130,22 @@ class Watchdog:
     def _cause(self, lag: float, *, has_rivals: bool) -> dict[str, Any]:
         if self._collections.seconds_since(self._beat) > lag / 2:
             return {**self._culprit, **COLLECTION}
-        # A loop that only lacks the GIL moves on between two looks.
+        # A loop that only competes for the GIL moves on between two samples of its stack.
         looks = list(self._places.values())
         is_blocked = 2 * max(looks, default=0) > max(sum(looks), 2)
         if has_rivals and not is_blocked:
             return {**self._rival, **THREADS}
         runs = list(self._runs.values())
-        if runs and 2 * max(runs) <= sum(runs):  # none of them is to blame
+        if runs and 2 * max(runs) <= sum(runs):  # no single handler is to blame
             return {**self._culprit, **CROWD}
         return self._culprit
 
     def _inspect(self) -> None:
         """Note what the threads are doing whenever the loop is late.
 
-        It takes two looks to tell many handlers from one. They come at 1/2 and 3/4 of
-        `held_after`, and later ones half of it apart. A look itself lasts 20 ms.
+        It takes two samples (`_look`) to tell many short handlers from one long one. They
+        are taken when the loop is late by 1/2 and 3/4 of `held_after`. Later samples are up
+        to half of `held_after` apart. Taking a sample lasts 20 ms.
         """
         pause = self._held_after / 2
         while not self._over.wait(min(pause, threading.TIMEOUT_MAX)):
@@ -201,7 +203,7 @@ def culprit(registry: Registry, thread: int) -> dict[str, Any]:
     ]
     if not running:
         return found
-    # A plain handler may run in the task of the actor that has called it.
+    # A handler without `async` may run in the task of the actor that has called it.
     process, record = max(running, key=lambda each: each[0].awaits_message)
     event = record[m.EVENT] if len(record) > m.EVENT else "info"
     return {"actor": process.name, "handling": event, **found}
@@ -209,7 +211,7 @@ def culprit(registry: Registry, thread: int) -> dict[str, Any]:
 
 def _runs(process: Process) -> bool:
     """Return whether an actor that has a current message runs, and does not await."""
-    if process.awaits_message:  # then another task runs its plain handler
+    if process.awaits_message:  # then another task runs its non-async handler
         return True
     task = process.task
     return task is not None and getattr(task.coro, "cr_running", False)

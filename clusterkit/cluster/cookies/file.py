@@ -52,7 +52,8 @@ _OTHER_FILE: Final = re.compile(
     r"-----(BEGIN|END) .*|<(!doctype|\?xml|/?(html|head|title|body|center|h1|hr|p|pre|code)\b).*",
     re.IGNORECASE,
 )
-"""A line of a key, or of a web page: the other lines are no cookies, either."""
+"""A line of a key file or a web page. The other lines of such a file are not cookies
+either."""
 
 _BINARY: Final = re.compile("[\0-\x08\x0e-\x1f\x7f]")
 """Control characters that no editor writes."""
@@ -266,8 +267,8 @@ def _replace(file: Path, content: bytes, instead_of: CookieFile | None) -> None:
 def _check_unchanged(file: Path, before: CookieFile | None) -> None:
     """Check that nobody else has changed the file.
 
-    Another operator may be rotating the cookie, too. Nodes may already use that cookie,
-    and overwriting the file would lose it.
+    Another operator may be rotating the cookie, too. Nodes may already use that operator's
+    new cookie, and overwriting the file would lose it.
 
     Raises:
         ConfigError: The content is not `before`.

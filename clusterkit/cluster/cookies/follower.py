@@ -1,7 +1,8 @@
 """Follows the cookie file of a client or a tool, which no `reload` reaches.
 
-The file is read before each dial. It may be half written, or ahead of the nodes. So the
-former cookies are tried after the file's, until a node has accepted one of the file's.
+The file is read before each dial. It may be half written, or have cookies that the nodes do
+not accept yet. So the former cookies are tried after those in the file, until a node has
+accepted a cookie from the file.
 """
 
 from __future__ import annotations

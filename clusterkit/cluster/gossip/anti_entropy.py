@@ -6,8 +6,8 @@ single call. Otherwise the `Sync` of each kind of data that differs repairs it: 
 ring, `node.state`, or the claims of the failure detector.
 
 If that member's Pings or Pongs show that it has the same data (`piggyback.py`), the round
-goes to a neighbour that has other data. Without one it is left out, unless this node has
-only a single neighbour.
+goes to a neighbour that has other data. If there is no such neighbour, the round is skipped,
+unless this node has only a single neighbour.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ STEPS: Final = 64
 """Steps that one repair takes at most. The next round repairs the rest."""
 
 GREET: Final = 0.05
-"""Seconds between a new member's arrival and the first round with it. By then it must
-know that this node is a member."""
+"""Seconds between a new member's arrival and the first round with it. By then the new member
+must know that this node is a member."""
 
 
 class Sync(Protocol):
@@ -124,7 +124,8 @@ class AntiEntropy:
 
         A host that joins a large ring dials every member, and a repair on each of those
         links would bring it the same data. So with members that it has not chosen as
-        neighbours, a node starts a round only if it has dialled, and one at a time.
+        neighbours, a node starts a round only if it has dialled the link itself, and runs
+        only one such round at a time.
         """
         is_chosen = self._neighbourhood.keeps_link_to
         if self._neighbourhood.is_mesh or is_chosen(peer):
@@ -170,7 +171,7 @@ class AntiEntropy:
         if partner is None or not self._piggybacked.agrees(partner, now):
             return partner
         # With one neighbour the failure detector has nobody to ask, and suspects it at
-        # once. The rounds shorten its silences.
+        # once. The rounds shorten that neighbour's silences.
         if len(self._neighbourhood.reachable()) < 2:
             return partner
         differing = self._piggybacked.differing_peers(now)

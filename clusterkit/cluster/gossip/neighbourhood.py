@@ -1,6 +1,6 @@
 """Neighbours: the members to which a node keeps links.
 
-In a small ring they are all members. In a large ring (`full_mesh`) each node chooses
+In a small ring all members are neighbours. In a large ring (`full_mesh`) each node chooses
 three. The first is the successor in a circle of all members, ordered by hash;
 rendezvous hashing gives the other two.
 
@@ -170,7 +170,7 @@ class Neighbourhood:
     def record_chooser(self, peer: str) -> None:
         """Record that a member has chosen this node.
 
-        It has started an anti-entropy round, or says so on a Ping or Pong.
+        The member shows its choice by starting an anti-entropy round, or on a Ping or Pong.
         """
         self._choosers[peer] = trio.current_time()
 
@@ -206,8 +206,8 @@ class Neighbourhood:
         """Return the member for the next anti-entropy round, None if there is none.
 
         It is a neighbour that is not down, if there is one, and now and then any member
-        (`RANDOM_PARTNER_SHARE`). It may have said Bye: it may be back by now, or have
-        closed the link before it learned that this node is a member.
+        (`RANDOM_PARTNER_SHARE`). A member that has said Bye can be chosen too: it may be
+        back by now, or have closed the link before it learned that this node is a member.
         """
         active = self.active()
         if not active:

@@ -1,6 +1,6 @@
 """Piggyback: anti-entropy on the Pings and Pongs that an idle link carries anyway.
 
-Between members each of these has two more fields: one hash of all data that members keep
+Between members each Ping and Pong has two more fields: one hash of all data that members keep
 equal, and whether the sender has chosen the receiver as a neighbour. A round would
 exchange the same facts, so an idle cluster needs no rounds. SWIM spreads its updates in
 this way.

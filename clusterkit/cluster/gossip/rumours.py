@@ -27,7 +27,8 @@ FIRST_PAUSE: Final = 0.02
 it."""
 
 LAST_PAUSE: Final = 0.25
-"""The longest pause. It doubles from message to message while changes keep coming."""
+"""The longest pause between two messages. The pause doubles from message to message while
+changes keep coming."""
 
 
 class Rumours(Generic[V]):
@@ -68,8 +69,8 @@ class Rumours(Generic[V]):
     def add(self, peer: str, names: Mapping[str, V]) -> None:
         """Queue names for a neighbour.
 
-        A name that is queued already keeps its summary. That one is older, so more data
-        will be sent.
+        A name that is queued already keeps its summary. The queued summary is older, so more
+        data will be sent.
         """
         unsent = self._unsent.setdefault(peer, {})
         for name, value in names.items():

@@ -26,11 +26,11 @@ MAX_FOUND: Final = 10_000
 oldest one that never answered is dropped."""
 
 FORGOTTEN_AFTER: Final = 3_600.0
-"""Seconds until an address is forgotten that no source has found again."""
+"""Seconds after which an address is forgotten, unless a source finds it again."""
 
 UNHEARD_AFTER: Final = 10.0
-"""The same for an address that only the node itself has announced. If that node runs,
-its next beacon brings the address back."""
+"""Like `FORGOTTEN_AFTER`, for an address that only its own node has announced. If that
+node runs, its next beacon brings the address back."""
 
 BACKOFF_FIRST: Final = 0.02
 """Longest pause before the second attempt at an address, in seconds. It doubles with
@@ -252,7 +252,7 @@ class Candidates:
     def _take_fresh(self) -> JoinTarget | None:
         while self._fresh:
             candidate, _ = self._fresh.popitem(last=False)
-            # One that has announced itself since then is in `_heard`, too.
+            # A candidate that has announced itself since then is in `_heard`, too.
             waits = candidate.due < inf and not candidate.heard
             if waits and self._is_kept(candidate):
                 return candidate

@@ -1,9 +1,9 @@
 """`Isolation`: a node that knows of other nodes, and reaches none of them.
 
-It logs that. If it has just started, it is also not ready, so that a rollout stalls at the
-first node with a wrong cookie, an expired certificate or a blocked port. That wait ends
-for good when the node reaches another, when its sources have answered or failed and no
-process is at any of their addresses, or after `LONGEST_WAIT`.
+Such a node logs a warning. If it has just started, it is also not ready, so that a rollout
+stalls at the first node with a wrong cookie, an expired certificate or a blocked port. That
+wait ends for good when the node reaches another, when its sources have answered or failed
+and no process is at any of their addresses, or after `LONGEST_WAIT`.
 
 A machine that is switched off is as silent as a blocked port. So silence makes a node wait
 only if its state file says that it had a link at the end of its last run.
@@ -38,7 +38,8 @@ LONGEST_WAIT: Final = 120.0
 """Seconds after its start at which a node is ready, although it reaches no other."""
 
 FIRST_ADDRESSES: Final = 1.0
-"""Seconds after its start for which a node waits for sources without look-ups, such as beacons."""
+"""Seconds after its start for which a node waits for addresses from sources that make no
+look-ups, such as beacons."""
 
 LOG_AFTER: Final = 10.0
 """Seconds of isolation before the first log line. Each further pause is twice as long."""
@@ -82,7 +83,7 @@ class Isolation:
         self.update()
 
     def update(self) -> None:
-        """End the wait, if that is due."""
+        """Clear `is_waiting` once the node has no reason left to wait."""
         age = trio.current_time() - self._began
         if self.is_waiting and age >= 0:
             is_early = self._discovery is not None and (
@@ -95,7 +96,7 @@ class Isolation:
             )
 
     def check(self) -> None:
-        """End the wait, save and log, if that is due. Call it a few times a second."""
+        """Update `is_waiting`, and save and log isolation. Call it a few times a second."""
         now = trio.current_time()
         if self._company and self._kernel.is_connected(
             self._company

@@ -1,11 +1,11 @@
 """Default addresses to listen on and to advertise, with and without discovery.
 
 Without discovery a node listens on 127.0.0.1. With discovery other nodes have to reach
-it, so it listens on all addresses and advertises that of the interface which leads to
+it, so it listens on all addresses and advertises the address of the interface which leads to
 them. The option `host` overrides both.
 
 Hosts also find each other in their store. So a node that has a store, and is told to listen on
-all addresses, advertises that of the default route.
+all addresses, advertises the address of the default route's interface.
 """
 
 from __future__ import annotations

@@ -104,8 +104,8 @@ class Reaper:
     def _next_to_remove(self) -> str | None:
         """Return the dead member that this node is to remove now, if any.
 
-        Of the live nodes the first by name removes them. It removes one at a time, so
-        that the majority is counted anew before the next.
+        The live node whose name sorts first removes the dead members. It removes one at a
+        time, so that the majority is counted anew before the next.
         """
         after = self._runtime.config.remove_after
         known = self._liveness

@@ -24,7 +24,7 @@ logger = logging.getLogger("clusterkit.cluster")
 async def run_detached(
     runtime: Runtime, change: Callable[[], Awaitable[T]], failed: str
 ) -> T:
-    """Return what a change returns; log the event `failed` if no caller gets its error."""
+    """Return the result of `change`; if the caller is gone, log an error as `failed`."""
     sender, results = trio.open_memory_channel[T | Exception](1)
 
     async def run() -> None:

@@ -109,8 +109,8 @@ class RingEffects:
         ring: The members as a hash ring, as of the last change that was carried out.
         is_announced: Whether the node has announced its incarnation to the ring. Until
             then it starts no gossip.
-        is_isolated: Whether the node serves without a link to another, or did so at the end
-            of its last run, or has had none. The state file keeps it.
+        is_isolated: Whether the node serves without a link to another node, or did so at the
+            end of its last run, or started without saved state. The state file keeps it.
         dropped: Counts of ignored gossip, by reason. Two of them count errors of this
             node: `unsent` and `failed`.
         neighbourhood: As given.
@@ -214,7 +214,7 @@ class RingEffects:
             raise batch.error
 
     def set_isolated(self, *, is_isolated: bool) -> None:
-        """Set `is_isolated`, and save a change."""
+        """Set `is_isolated`, and save it if it has changed."""
         is_new, self.is_isolated = is_isolated != self.is_isolated, is_isolated
         if is_new and self._file is not None:
             self.submit(with_persist([]))
@@ -307,7 +307,7 @@ class RingEffects:
     # Carry out the effects.
 
     def _carry_out(self, batch: EffectBatch) -> None:
-        """Carry out a batch's effects. A handoff goes on beside the next batches."""
+        """Carry out a batch's effects. A handoff runs concurrently with later batches."""
         while batch.todo:
             effect = batch.todo.popleft()
             if isinstance(effect, effects.HandOver):
@@ -381,7 +381,7 @@ class RingEffects:
         self._notify(RingConflict(effect.peer, ours, theirs, effect.name))
 
     def _left(self, effect: effects.LeftRing, batch: EffectBatch) -> None:
-        batch.is_leave = True  # the event comes last, since it names the new holder
+        batch.is_leave = True  # `Left` comes last, since it needs `handed_to`
 
     def _removed(self, effect: effects.RemovedFromRing, batch: EffectBatch) -> None:
         log(logger, logging.WARNING, "removed_from_ring", by=effect.by)

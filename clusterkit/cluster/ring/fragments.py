@@ -32,8 +32,8 @@ MAX_BYTES: Final = 16 * 1024 * 1024
 MiB. It also bounds the fragments that one peer can have stored here."""
 
 MAX_BEGUN: Final = 4 * MAX_BYTES
-"""Bytes of incomplete messages to store, for all peers together. Beyond it the oldest
-is dropped; gossip repeats it."""
+"""Bytes of incomplete messages to store, for all peers together. Beyond this limit the
+oldest message is dropped; gossip repeats it."""
 
 MAX_SPEAKERS: Final = 1024
 """Peers with an incomplete message stored here, at most."""
@@ -43,7 +43,7 @@ PART_ROOM: Final = 64
 three integers and the headers. They take at most 47."""
 
 MAX_PARTS: Final = 4_096
-"""Fragments of one message, at most: half of the mailbox mark at which the receiver
+"""Fragments of one message, at most: half of the mailbox length at which the receiver
 slows senders down."""
 
 
@@ -81,8 +81,8 @@ class RingSender:
             ring: The name of the ring that the message is about.
             to: The receiver's name.
             message: The message of a `Send` or `HandOver` effect.
-            dial: Whether to open a link to a node that is not a member. Otherwise it
-                only gets the message over a link that there is.
+            dial: Whether to open a link to a node that is not a member. Otherwise such a
+                node gets the message only over an existing link.
 
         Returns:
             Whether the message was queued.

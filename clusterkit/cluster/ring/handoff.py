@@ -35,10 +35,10 @@ crashed, or may be leaving at the same time and not answer any more."""
 
 UNCONNECTED: Final = 8
 """Members without a connection to ask, all at the same time, if no connected member has
-answered. Among more of them a live one would hardly be found within a second."""
+answered. Asking more members would hardly find a live one within a second."""
 
 OFFER_AGAIN: Final = 10.0
-"""Seconds until the members are asked again, if none has confirmed. They double each
+"""Seconds until the members are asked again, if none has confirmed. The pause doubles each
 time: all members may have left, and then nobody ever confirms."""
 
 LONGEST_PAUSE: Final = 600.0
@@ -84,8 +84,8 @@ class Handoff:
         Args:
             effect: The state, its ticket and the members.
             report: Called once after the first round, with the member that has saved
-                the state. With None if no member has, or if another task hands the
-                state over already.
+                the state. The argument is None if no member has saved it, or if another task
+                hands the state over already.
         """
         ticket = effect.ticket
         if ticket in self._confirmed:  # the ring's actor was restarted

@@ -85,9 +85,9 @@ class ProcessHooks:
             await self._changed.park()
 
     async def delay_command(self, patience: float) -> None:
-        """Wait as `idle` does, and name the hook that takes longer than `patience`.
+        """Wait as `idle` does, and log the running hook if that takes longer than `patience`.
 
-        Nothing shows whether that hook is slow, or waits for the command.
+        The node cannot tell whether that hook is slow, or is itself waiting for the command.
         """
         with trio.move_on_after(patience):
             await self.idle()

@@ -32,7 +32,7 @@ def checked_seeds(seeds: object, what: str = "seeds") -> list[NodeInfo]:
 
 
 def know_seeds(kernel: Kernel, seeds: Iterable[NodeInfo]) -> None:
-    """Store the address of each seed, unless the node knows where that one is."""
+    """Store the address of each seed, unless the node knows where that seed is."""
     for seed in seeds:
         if seed.id != kernel.me.name and kernel.address_of(seed.id) is None:
             kernel.set_address(seed)

@@ -24,7 +24,7 @@ class RingStateFile:
     """One state file, locked until the node has shut down.
 
     Args:
-        disk: The disk that has it.
+        disk: The disk that holds the file.
     """
 
     def __init__(self, disk: Disk, path: str) -> None:

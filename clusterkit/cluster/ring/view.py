@@ -1,7 +1,8 @@
 """RingView: the ring as the program sees it, and as it is.
 
-The two differ only in a shutdown. A node leaves last, so that its actors reach all
-members until they end. But hooks need those actors, so they get the leave ahead of time.
+The two differ only in a shutdown. A node leaves the ring last, so that its actors reach all
+members until they stop. But hooks need those actors, so the hooks are told of the leave
+ahead of time.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 NOTICE_TIME: Final = 0.02
-"""Seconds in which listeners, and actors that a hook casts to, can take up the leave of
-a node before it stops its actors."""
+"""Seconds in which listeners, and actors that a hook casts to, can react to a node's leave
+before the node stops its actors."""
 
 
 class RingView:
-    """The ring's name and members. Whatever routes messages reads the actual ones."""
+    """The ring's name and members. Routing reads `actual_name` and `actual_ring`."""
 
     def __init__(
         self, effects: RingEffects, hooks: ProcessHooks, runtime: Runtime
@@ -59,10 +60,11 @@ class RingView:
         return self._effects.current_ring()
 
     async def report_leave(self, deadline: float) -> None:
-        """Give hooks and listeners the leave of a shutdown, while the actors still run.
+        """At a shutdown, tell hooks and listeners of the leave while the actors still run.
 
-        It is the last change that they get. While its hooks run, `ring` and `name` are
-        as after the leave. The node stays a member, so it still reaches the others.
+        The leave is the last change that they get. While the hooks run for it, `ring` and
+        `name` read as if the node had left. The node stays a member, so it still reaches the
+        others.
 
         Args:
             deadline: When to stop waiting for hooks.

@@ -5,9 +5,10 @@ of a dead node stay in the store until it is forgotten. Its announcements end at
 they count only while their node is alive or suspect.
 
 The news that a node has restarted may arrive before its new keys. So announcements are
-hidden if their keys have a lower incarnation than the claim about their node. They need
-not be outdated, though: a running node raises the incarnation of its claim alone when
-it refutes a later one. If no new keys arrive, the node is asked.
+hidden if their keys have a lower incarnation than the failure detector's claim about their
+node. Such keys may still be current, though: when a running node refutes a claim with a
+later incarnation, it raises the incarnation of its claim, but not that of its keys. So if no
+new keys arrive, that node is asked for its keys.
 """
 
 from __future__ import annotations
@@ -93,7 +94,7 @@ class Announcements:
         Args:
             key: The whole key.
             value: The value, which is copied.
-            use_reserve: Whether it may use the room that the store reserves.
+            use_reserve: Whether the write may use the reserved capacity of `node.state`.
 
         Raises:
             EncodeError: The value cannot be encoded.
@@ -156,7 +157,7 @@ class Announcements:
             scope.cancel()
 
     async def _check(self, node: str, claimed: int, scope: trio.CancelScope) -> None:
-        """Let a node's keys count once new ones arrive, it answers, or time is up."""
+        """Unhide a node's keys once new keys arrive, the node answers, or time is up."""
         with scope, AwakeTimeout(HIDDEN_FOR):
             while True:
                 with trio.move_on_after(ASKS_AFTER):
@@ -171,7 +172,7 @@ class Announcements:
             self.refresh(node)
 
     async def _fetch(self, node: str) -> None:
-        """Get from a node what the copy of its keys lacks.
+        """Ask a node for the changes that the local copy of its keys lacks.
 
         Raises:
             ClusterError, ValueError: It did not answer, or its answer is invalid.
@@ -191,7 +192,7 @@ class Announcements:
         if self._is_in_doubt(node):
             self._start_check(node)
         elif node in self._hidden:
-            self.refresh(node)  # with the keys that are the same as before
+            self.refresh(node)  # also unhides the keys that have not changed
         else:
             replica = self._store.known.replica(node)
             change = None if replica is None else replica.get(key)

@@ -2,8 +2,9 @@
 
 The latest epoch wins, so such a node must learn of the masters before it is chosen. A
 first node without seeds cannot tell whether it has a cluster. So it waits `LISTEN_TIME`
-seconds, and the others dial it more often than that. A master dials it while it is a
-member. Otherwise the nodes that have it as a seed do (`cluster.ring.meetings`).
+seconds, and the other nodes dial it at shorter intervals. If the node is still a member, a
+master dials it. Otherwise it is dialled by the nodes that have it as a seed
+(`cluster.ring.meetings`).
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ POLL_INTERVAL: Final = 0.25
 """Seconds between two checks of whether the next master knows its ring yet."""
 
 MAX_REDIALLED: Final = 4
-"""Absent members that a master dials without backoff: those that went last."""
+"""How many absent members a master dials without backoff. It picks those that went last."""
 
 
 class ElectionGuard:
@@ -63,7 +64,7 @@ class ElectionGuard:
             await self._arrival.catch_up()
 
     async def redial_absent(self, is_master: Callable[[], bool]) -> None:
-        """Cut short the pauses between dials of absent members, during one term."""
+        """Shorten the pauses between dials of absent members, while `is_master()` holds."""
         known, kernel = self._liveness, self._kernel
         # Further dials would use up a limited number of tries.
         while is_master() and kernel.config.give_up_tries == inf:
@@ -89,7 +90,8 @@ class ElectionGuard:
 async def _redial(links: list[Link]) -> None:
     """Dial now, and keep dialling for `REDIAL_INTERVAL` seconds, also after a Bye.
 
-    `Link.up` would forget that the peer is down, so calls to it would not fail at once.
+    This avoids `Link.up`, which would forget that the peer is down. Calls to the peer would
+    then not fail at once.
     """
     for link in links:
         link.waiters += 1

@@ -1,10 +1,10 @@
 """Join notices: tell each connected peer of a `join`, ahead of all later messages.
 
-Gossip announces a join some time later, so a peer would answer a request before it knew
-the receiver. A notice travels in the link's control lane, and takes effect when it is
-read. Each new session begins with the notices of all joined patterns.
+Gossip announces a join some time later, so a peer could answer a request on a channel before
+it knew that the requester had joined. A notice travels in the link's control lane, and takes
+effect when it is read. Each new session begins with the notices of all joined patterns.
 
-A notice is an Unchoke with further fields, which earlier releases ignore. A new kind of
+A notice is an Unchoke record with further fields, which earlier releases ignore. A new kind of
 record would end their session, and a cast would wait in a mailbox.
 """
 
@@ -87,7 +87,7 @@ class NoticeSender:
         return self._joined[pattern].number if pattern in self._joined else 0
 
     def refresh(self) -> None:
-        """Tell the peers that have entered or left the cluster."""
+        """Replace the notices at each connected peer that has entered or left the cluster."""
         links = self._runtime.kernel.peers
         for name, link in links.items():
             if link.connection and self._is_in_cluster(name) != (name in self._told):
@@ -134,7 +134,7 @@ class NoticeTable:
             self._apply(notice)
 
     def _is_early_copy(self, notice: Notice) -> bool:
-        """Return whether a copy has overtaken the notice of a client of this node."""
+        """Return whether a forwarded notice of this node's client overtook the original."""
         return notice.number > self._latest.get(notice.owner, 0) and any(
             client.name == notice.owner for client in self._runtime.kernel.clients
         )
@@ -151,7 +151,8 @@ class NoticeTable:
         if node and is_new and is_pattern(pattern):
             joined[pattern] = notice
             if node not in (owner, self._runtime.name):
-                # This node's answer may reach the client's node before the client does.
+                # This node's answer may reach the client's node before the client's notice
+                # does.
                 with suppress(ClusterError):  # then no message reaches it either
                     notice.post(self._runtime, self._runtime.link_to(node))
             self._changed(notice)

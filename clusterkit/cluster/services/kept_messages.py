@@ -1,8 +1,9 @@
-"""Kept messages: each sender's last one of a channel, for handlers that join later.
+"""Kept messages: each sender's last message on a channel, for handlers that join later.
 
-They are announcements, and gossip may bring one before earlier messages of its sender.
-So a handler that has joined already gets it from the sender, behind those messages. It
-gets the announced copy only if the sender does not answer.
+A kept message is an announcement, and gossip may bring it before earlier messages of its
+sender. So a handler that has already joined gets the kept message directly from the sender,
+after those earlier messages. The handler gets the announced copy only if the sender does not
+answer.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ class KeptMessages:
         # Announced messages whose direct copy is on its way, perhaps behind others.
         self._awaited: set[tuple[str, str]] = set()
         self._epochs = KeptEpochs(runtime.name, announcements, masters)
-        # What was not delivered because of its epoch.
+        # The messages that were not delivered because their epoch was rejected.
         self._overruled: dict[tuple[str, str], None] = {}
         announcements.follow(KEPT, self._follow)
         masters.follow(self._check_epochs)
@@ -82,7 +83,7 @@ class KeptMessages:
         number = self._count = max(self._count + 1, self._clock() * 1000)
         stamp = [self._runtime.kernel.me.incarnation, number]
         try:
-            if epoch is not None:  # before the message, so that nobody has it without
+            if epoch is not None:  # first, so no node has the message without its epoch
                 self._epochs.add(number, channel, epoch)
             self._announcements.announce(KEPT + channel, [stamp, value])
         except ClusterError:
@@ -216,7 +217,7 @@ def _is_kept(value: Any) -> bool:
 
 
 def is_stamp(value: Any) -> bool:
-    """Return whether it is an incarnation and a count within it."""
+    """Return whether a value is a stamp: an incarnation, and a count within it."""
     return (
         isinstance(value, list)
         and len(value) == PAIR

@@ -73,7 +73,7 @@ class Provider:
 
     Args:
         hooks: Returns the hooks of a service.
-        decoded: Returns a stored service as a hook gets it.
+        decoded: Returns a stored service with its info decoded, to pass to a hook.
         on_change: Called with the previous and the present `active` service, when that
             may have changed or a hook has run.
         incarnation: The node's incarnation.
@@ -109,7 +109,7 @@ class Provider:
     def is_ready(self) -> bool:
         """Whether all hooks have run for the active service.
 
-        A provider with a new announcement stays ready while that one is being set up.
+        A provider with a new announcement stays ready while that announcement is being set up.
         """
         run = self._run
         if run is None or self.active is None:

@@ -1,4 +1,4 @@
-"""`StartUndo`: takes an offer or a candidacy back if the start that has begun it fails."""
+"""`StartUndo`: withdraws a service or a candidacy if the `node.start` that began it fails."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class StartUndo:
-    """Calls `undo` if the `node.start` of one of some actors raises or is cancelled.
+    """Calls `undo` if the `node.start` of one of `actors` raises or is cancelled.
 
     Args:
         actors: The actor that has begun the offer or candidacy, and its supervisors.
@@ -36,14 +36,14 @@ class StartUndo:
 
     @property
     def is_pending(self) -> bool:
-        """Whether one of those starts is still under way."""
+        """Whether one of the actors is still starting."""
         return any(process.startup is not None for process in self._processes)
 
     def keep_only(self, actors: Container[str]) -> None:
-        """Undo nothing for any other actor.
+        """From now on, ignore a failed start of any actor that is not in `actors`.
 
-        Several workers may make the same offer. Once a second one has renewed it, the
-        failure of the first must not end it.
+        Several workers may make the same offer. Once a second worker has renewed the offer,
+        the first worker's failure must not end it.
         """
         self._processes = [p for p in self._processes if p.name in actors]
 

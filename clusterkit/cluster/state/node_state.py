@@ -30,10 +30,10 @@ class NodeState(StateKeys, MemberActor):
     anything that can be encoded; reading returns a copy.
 
     Guarantees:
-        Only a node writes its own keys. Others see its writes in order; if it writes a
-        key several times, they may see only the last value. When a node has restarted,
-        all members drop the keys that it wrote before. They also drop the keys of a
-        node that is no longer a member.
+        A node's keys are written only by that node. Others see its writes in order; if it
+        writes a key several times, they may see only the last value. When a node has
+        restarted, all members drop the keys that it wrote before. They also drop the keys of
+        a node that is no longer a member.
 
     Args:
         store: The keys.

@@ -34,8 +34,8 @@ MAX_NODES: Final = 10_000
 """Nodes that a digest may name: as many as a ring can have."""
 
 FEW: Final = 64
-"""Up to so many nodes, a digest of all is sent at once: it is as short as the bucket
-hashes."""
+"""With up to this many nodes, a digest of all nodes is sent at once, because it is as short
+as the bucket hashes."""
 
 
 class Ask(Protocol):
@@ -93,9 +93,9 @@ class Reconciliation:
         self._store.take(read_parts(answer, MAX_NODES), peer)
 
     async def _ask_owners(self, contested: dict[str, Summary]) -> None:
-        """Send each owner what this node has of its keys, where a peer has other data.
+        """Where a peer's copy of a node's keys differs, send the owner this node's summary.
 
-        Only the owner knows which is right. It publishes its keys anew if this node's
+        Only the owner knows which copy is right. It publishes its keys anew if this node's
         copy is wrong. An owner that does not answer is asked in a later round.
         """
         for name, ours in contested.items():

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.cluster")
 
 RESERVED_BYTES: Final = 1024
-"""Bytes of a node's keys that are reserved for clusterkit's own: a master's
+"""Bytes of a node's keys that are reserved for clusterkit's own keys: a master's
 announcement, which grows by a few bytes with a promotion, and the status of a node that
 is offline or shuts down. These writes must never be refused."""
 
@@ -252,14 +252,13 @@ class StateStore:
     def contested(self, digest: Mapping[str, Summary]) -> dict[str, Summary]:
         """Return this node's summaries of members whose keys differ at a peer.
 
-        Both sides have the same number of changes, so one of them has received a false
-        one.
+        Both sides have the same number of changes, so one of them has received a false change.
         """
         found = self.known.contested(digest)
         return {name: ours for name, ours in found.items() if self._is_member(name)}
 
     def defend(self, digest: Mapping[str, Summary]) -> None:
-        """Outgrow a peer's summary of this node that claims more than the node wrote.
+        """Supersede a peer's summary of this node if it claims more than this node wrote.
 
         The node then publishes its keys anew, under higher versions.
         """
@@ -278,9 +277,9 @@ class StateStore:
     def _may_report(self, by: str, name: str, what: Part | Summary) -> bool:
         """Return whether a peer's data of a node may be merged.
 
-        A false claim with the last possible incarnation could never be outgrown, so
-        that one is accepted from its own node only. Data of this node itself is always
-        passed on, since the node may have to outgrow it.
+        A false claim with the last possible incarnation could never be superseded, so that
+        incarnation is accepted only from the node that it is about. Data of this node itself
+        is always passed on, since the node may have to supersede it.
         """
         if what.incarnation > self._latest():
             return False

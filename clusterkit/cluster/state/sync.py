@@ -69,7 +69,7 @@ class StateSync:
         Args:
             before: The nodes whose keys changed, each with its previous summary: what a
                 neighbour is thought to have.
-            by: The node that sent the changes; it is not sent them back.
+            by: The node that sent the changes; they are not sent back to it.
         """
         if by != self._runtime.name and self._neighbourhood.is_mesh:
             return  # the node that wrote it sends it to all others itself
@@ -100,7 +100,7 @@ class StateSync:
             return {}
         answer = await self._call(peer, "tell", plain_parts(parts))
         lacks = read_digest(answer, MAX_NODES)
-        # A peer that has no more of a node than before has rejected the changes.
+        # If the peer's summary of a node is the same as before, it has rejected the changes.
         again = {n: known for n, known in lacks.items() if known != unsent.get(n)}
         return again | self._still_unsent(unsent, parts)
 

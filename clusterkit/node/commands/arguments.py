@@ -1,7 +1,7 @@
 """The arguments of `call` and `cast`: from JSON to the classes that the handler declares.
 
-Only the actor's node knows the handler. So it builds the instances, and the connected
-node sends them as a program would.
+Only the actor's node knows the handler. So that node builds the instances, and the node to
+which the tool is connected sends them as a program would.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _TRY: Final = 2.0
 _PAUSE: Final = 0.1
-"""Seconds for one question to an entity's owner, and between two questions."""
+"""The timeout of one query to an entity's owner, and the pause between two, in seconds."""
 
 
 def answer_build_arguments(
@@ -65,12 +65,13 @@ async def typed_arguments(
 
     Args:
         runtime: Asks the actor's node.
-        node: That node; for an entity its owner counts.
-        typed: The actor, the event, the arguments as JSON, and their words or None.
+        node: The actor's node. For an entity, its owner is asked instead.
+        typed: The actor, the event, the arguments as JSON, and the arguments as the user
+            typed them, or None.
         timeout: Seconds.
 
     Raises:
-        BadArguments: They cannot be built, or the instances cannot reach this node.
+        BadArguments: The arguments cannot be built, or the instances cannot reach this node.
         NoSuchActor: The kind of an entity has no host.
         CallError, LinkError: The actor's node has not answered.
     """
@@ -99,7 +100,7 @@ async def typed_arguments(
 async def _built_in_time(
     runtime: Runtime, node: str, typed: tuple[str, str, list[Any], Any], deadline: float
 ) -> Any:
-    """Return what a node builds. If an entity's owner is gone, ask the next one."""
+    """Have a node build the arguments. If an entity's owner is gone, ask the next owner."""
     while "/" in typed[0] and deadline - runtime.now() > _TRY + _PAUSE:
         with suppress(CallTimeout, NodeDown):
             return await _built_by(runtime, node, typed, _TRY)
@@ -111,7 +112,7 @@ async def _built_in_time(
 async def _built_by(
     runtime: Runtime, node: str, typed: tuple[str, str, list[Any], Any], timeout: float
 ) -> Any:
-    """Return what a node builds. The JSON stays if that node starts or ends just now."""
+    """Have a node build the arguments; keep the JSON if the node is starting or stopping."""
     with suppress(NoSuchActor):
         return await runtime.call(node, NODE, "read_arguments", typed, {}, timeout)
     return typed[2]

@@ -132,7 +132,7 @@ class Benches:
             own.hold(runtime.name, GRACE)
             if over:
                 own.release(runtime.name)
-                with suppress(ClusterError):  # then it is free after `GRACE`
+                with suppress(ClusterError):  # then the target is free after `GRACE`
                     runtime.cast_nowait(target, BENCH, "end", (), {})
         return measured
 
@@ -168,7 +168,7 @@ def other_member(id: object, me: str, members: Sequence[str]) -> str:
         members: Names of all members.
 
     Raises:
-        ConfigError: It is this node, or none was given and there is not exactly one
+        ConfigError: `id` names this node, or no name was given and there is not exactly one
             other member.
     """
     if id == me:

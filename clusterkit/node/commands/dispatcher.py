@@ -36,8 +36,9 @@ R = TypeVar("R")
 logger = logging.getLogger("clusterkit.cluster")
 
 
-# Not in a module that `import clusterkit` loads. Of two classes with one code the earlier
-# one counts, and a program may have its own `forbidden`.
+# Keep this class out of the modules that `import clusterkit` loads. If two error classes
+# have the same code, the one defined first is used, and a program may have its own class
+# with the code `forbidden`.
 class Forbidden(Rejected):
     """The node does not take this command from this sender, or its settings forbid it."""
 
@@ -111,7 +112,7 @@ class CommandDispatcher(GenServer):
         """Show a command that reads or changes state to guards as a `call` too.
 
         A guard may keep tools from state by refusing `call` and `cast`, or some of their
-        targets. It does not know the commands of later releases.
+        targets. Such a guard does not know the commands that later releases add.
 
         Raises:
             Rejected: A guard refuses that call.
@@ -151,7 +152,7 @@ class CommandDispatcher(GenServer):
     def log_command(self, name: str, tool: Peer, values: Mapping[str, Any]) -> None:
         """Log a command that changes something, without its arguments.
 
-        Of `call` and `cast` the log has the actor and the handler.
+        For `call` and `cast`, the log line names the actor and the handler.
         """
         only_lists = name in LISTINGS and values.get("action") in (None, "list", "show")
         if only_lists or name == "entity" or not COMMANDS[name].changes:
@@ -169,7 +170,7 @@ class CommandDispatcher(GenServer):
 
 
 def _as_call(name: str, values: Mapping[str, Any]) -> tuple[str, str] | None:
-    """Return the target and the action of a command that does what only calls could."""
+    """Return the target and the action if guards must also see this command as a `call`."""
     action = values.get("action") or "list"
     if name == "show":
         return values["target"], "show"

@@ -50,7 +50,7 @@ def answer_entity_queries(server: GenServer, kinds: Mapping[str, HostedKind]) ->
 
     @server.on_call("expect_entity_cast")
     async def expect_cast(name: object, event: object, args: object) -> object:
-        """Return the fault for a cast; None if it fits, False if no entity runs."""
+        """Return a cast's fault; None if it is valid, False if the entity is not running."""
         if not (type(name) is type(event) is str and type(args) is list):
             raise BadArguments("an entity, an event and a list of arguments are needed")
         kind = kinds.get(name.partition("/")[0])

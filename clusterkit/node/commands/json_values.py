@@ -31,7 +31,8 @@ if TYPE_CHECKING:
     from clusterkit.events import Event
 
 MAX_DEPTH: Final = 64
-"""Deepest nesting, as for messages. It also ends a local value that contains itself."""
+"""Deepest nesting, as for messages. The limit also stops the recursion into a local value
+that contains itself."""
 
 # The first row that matches counts. `Enum` comes first: a member may also be text or
 # a number.

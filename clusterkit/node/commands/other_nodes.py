@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 TIMEOUT: Final = 3.0
-"""Seconds for the answer. A tool waits five by default, so it gets this error and not
-its own, which could not say which of the two nodes is silent."""
+"""Seconds for the answer. A tool waits five by default, so this timeout expires first. The
+tool's own timeout error could not say which of the two nodes is silent."""
 
 _MEMBER_TIMEOUT: Final = 1.0
-"""Seconds for a member to add to a result that does not need its answer."""
+"""Seconds to wait for a member whose answer is optional for the result."""
 
 
 async def ask_members(

@@ -63,5 +63,5 @@ def cursor(*names: str) -> str:
 def page_of(
     found: list[T], limit: int, after: Callable[[T], Any]
 ) -> tuple[list[T], Any]:
-    """Return the first `limit` rows, and `after` of their last if more were found."""
+    """Return the first `limit` rows, and the cursor of the last one if more were found."""
     return found[:limit], after(found[limit - 1]) if found[limit:] else None

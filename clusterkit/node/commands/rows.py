@@ -50,7 +50,7 @@ def member_rows(members: Iterable[Member]) -> list[dict[str, Any]]:
 def state_rows(
     show: Callable[[Any], Any], state: StateKeys, members: Iterable[str]
 ) -> dict[str, dict[str, Any]]:
-    """Return the published keys and values of each member, each value after `show`.
+    """Return the published keys and values of each member, with `show` applied to values.
 
     A value that this node cannot decode, or JSON cannot show, is `{"error": …}`.
     """
@@ -90,9 +90,10 @@ def actor_rows(processes: Iterable[Process], unnamed: str) -> list[dict[str, Any
 
 
 def task_rows(registry: Registry) -> list[dict[str, Any]]:
-    """Return a row as of `actors` for each actor and entity with tasks, and its `tasks`.
+    """Return an `actors` row, with a list `tasks`, for each actor and entity with tasks.
 
-    Tasks beyond `MAX_TASKS` are the number `more_tasks` of their actor, or of `kind/*`.
+    Tasks beyond `MAX_TASKS` are only counted, in `more_tasks` of their actor's row. For an
+    entity, that is the row `kind/*`.
     """
     listed: dict[str, list[dict[str, Any]]] = {}
     for task in oldest_tasks(registry, MAX_TASKS):

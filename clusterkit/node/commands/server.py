@@ -147,7 +147,7 @@ class CommandServer(CommandDispatcher):
 
     @command
     async def leave(self, *, force: bool = False) -> None:
-        """Leave the ring, even if the grace of a task outlasts the tool's patience."""
+        """Leave the ring, even if a task's grace period outlasts the tool's timeout."""
         leave = partial(self.node.gossip.leave, force=force is True)
         await run_detached(self._runtime, leave, "not_left")
         if self.node.gossip.is_leave_unconfirmed:
@@ -257,7 +257,7 @@ class CommandServer(CommandDispatcher):
 
     @command
     async def tree(self, id: str | None = None) -> list[dict[str, Any]]:
-        """Return what `actors` does, each supervisor before its children, with tasks."""
+        """Return the `actors` rows, each supervisor before its children, with tasks."""
         rows = {row["name"]: row for row in await self._actors_of(id)}
         for row in await self._tasks_of(id):
             rows[row["name"]] = rows.get(row["name"], {}) | row
@@ -402,7 +402,7 @@ class CommandServer(CommandDispatcher):
 
     @command
     async def top(self, timeout: float, after: int = 0) -> Any:
-        """Return a snapshot with another number than `after`; None if none is in time."""
+        """Return a snapshot whose number is not `after`; None after `timeout` seconds."""
         overview = overview_of(self.node)
         latest = overview.latest
         seen = latest if latest is not None and latest.number == after else None
@@ -447,7 +447,7 @@ class CommandServer(CommandDispatcher):
         """Check that each node that is a member has the given address.
 
         Raises:
-            RingError: A member has another one, and does not answer at the given one.
+            RingError: A member has another address, and does not answer at the given one.
         """
         for node in await as_listed(nodes, self._ring, self.node.kernel):
             known = self._ring.get(node.id)

@@ -3,6 +3,6 @@
 Any node can make a snapshot: it asks the members for their reports, and waits for them
 only briefly. Reports are bounded, and never wait for the store.
 
-Viewers drive all measuring. Soon after the last one has asked, no node has a task, a
-middleware or a counter left for it.
+Nodes measure only while viewers ask for data. Soon after the last request, no node has a
+task, a middleware or a counter left for the overview.
 """

@@ -28,7 +28,7 @@ class ActorCounts:
     Attributes:
         processes: The application's actors, by name.
         kinds: The kinds of entities, by `kind/*`.
-        handled: The messages that each of both has handled.
+        handled: The number of messages that each actor and each kind has handled.
         queued: The messages in each mailbox that is not empty.
     """
 
@@ -49,7 +49,8 @@ class ActorCounts:
     ) -> dict[str, ActorRow]:
         """Return up to `most` rows, the most notable first, and their supervisors.
 
-        The rankings take turns, so that many crashes do not hide the busiest actor.
+        Rows are picked round-robin from several rankings, such as by rate, by mailbox length
+        and by latest crash, so that many crashes do not hide the busiest actor.
         """
         crashes = self._runtime.crashes
         halted = (
@@ -123,7 +124,7 @@ class ActorCounts:
 def first_rows(ranked: Iterable[ActorRow], most: int) -> tuple[ActorRow, ...]:
     """Return `most` rows, and up to as many supervisors of them, by name.
 
-    One row in four may have a traceback: those of the latest crashes.
+    Only the `most // 4` latest crashes keep their tracebacks.
     """
     known = {row.name: row for row in ranked}
     rows = dict(islice(known.items(), most))

@@ -1,8 +1,8 @@
 """Asks the other members for their reports, and keeps the latest of each.
 
 In a large ring a node has links to few members, and each further link costs a ping a
-second. So one member of each group relays the reports of the others. Members that it
-does not reach, and all of them if it fails, are asked directly.
+second. So one member of each group relays the reports of the others. Members that the relay
+does not reach are asked directly, and so is the whole group if the relay fails.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ PATIENCE: Final = 0.5
 """Seconds that a snapshot waits for each hop. A later answer is for the next snapshot."""
 
 RELAY_PATIENCE: Final = 1.5
-"""Seconds that a relay waits. It is longer, since each member that it misses costs a link."""
+"""Seconds that a relay waits. It is longer than `PATIENCE`, since each member that the relay
+misses is asked directly, which costs a link."""
 
 TIMEOUT: Final = 5.0
 MAX_GROUP: Final = 100
@@ -37,11 +38,11 @@ SLOW: Final = "it is slow to answer"
 
 
 class Collector:
-    """Has at most one open query for each member.
+    """Collects reports, with at most one open query for each member.
 
     Attributes:
         reports: The latest report of each member, and when it was made.
-        problems: Why the last query of a member has brought none.
+        problems: Why the last query of a member has brought no report.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -138,7 +139,7 @@ async def relay(
                 name, NODE, "report", (rows, interval), {}, RELAY_PATIENCE
             )
         except ClusterError:
-            return  # the node that gathers asks it directly, and shows the error
+            return  # the gathering node asks this member directly, and shows the error
 
     async with trio.open_nursery() as nursery:
         for name in names:

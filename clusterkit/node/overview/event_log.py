@@ -23,7 +23,7 @@ MAX_EVENTS: Final = 30
 MAX_TEXT: Final = 200
 
 _FREQUENT: Final = (events.StateUpdated, events.StateDeleted)
-"""These are the data of applications, and no news."""
+"""Events that are not kept, because they only carry the data of applications."""
 
 QUOTES_ERROR: Final[dict[type, str]] = {
     events.ActorRestarted: "error",

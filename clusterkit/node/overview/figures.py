@@ -22,8 +22,9 @@ _FIGURES: Final = (
     ("reminders", "overdue", "warn", "", "overdue_reminders"),
     ("reminders", "held", "bad", "", "held_reminders"),
 )
-"""Subject, state, the tone of a count above 0, and two fields of `KindRow`. Each host counts
-its own share of the first. Each host reads the second from the store, and the highest counts."""
+"""Subject, state, the tone of a count above 0, and two fields of `KindRow`. The first field
+has each host's own share, so its values are added up. Each host reads the second field from
+the store, so the highest value is used."""
 
 
 class Figure(NamedTuple):
@@ -52,7 +53,7 @@ class Figures:
         store: The worst health that a host reports; `unknown` if none does.
         troubled_hosts: The hosts that report this health; "" if it is `up`.
         commit_rate: Commits in a second; None if not measured yet.
-        commit_time: Their mean seconds; None without commits.
+        commit_time: Mean seconds for a commit; None without commits.
         subjects: The counts of `posts`, `tasks` and `reminders`.
         missing: The kinds and hosts that the figures leave out; "" if none.
     """

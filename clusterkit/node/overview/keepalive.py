@@ -15,11 +15,12 @@ if TYPE_CHECKING:
 
 
 class Keepalive:
-    """Ends by itself, so that a viewer that vanishes leaves nothing behind.
+    """Expires unless extended, so that a viewer that vanishes leaves nothing behind.
 
     Args:
-        runtime: Runs the one task that waits for its end.
-        begin: Called each time that it begins, with a stack that is closed at its end.
+        runtime: Runs the one task that waits for the expiry.
+        begin: Called each time that the keepalive is switched on, with an `ExitStack` that
+            is closed when the keepalive expires.
     """
 
     def __init__(self, runtime: Runtime, begin: Callable[[ExitStack], object]) -> None:
@@ -31,7 +32,7 @@ class Keepalive:
         return f"<Keepalive until {self._until}>"
 
     def extend(self, seconds: float) -> None:
-        """Keep it on for at least so long from now."""
+        """Switch on if necessary, and stay on for at least `seconds` from now."""
         if self._until == -inf:
             stack = ExitStack()
             self._begin(stack)

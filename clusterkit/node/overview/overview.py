@@ -1,7 +1,7 @@
 """`Overview`: snapshots of the whole cluster, traces and actions, from any node.
 
-Viewers drive it. A few intervals after the last one has asked, no node has a task, a
-middleware or a counter left for it.
+The overview works only while viewers ask for data. A few intervals after the last request,
+no node has a task, a middleware or a counter left for it.
 """
 
 from __future__ import annotations
@@ -38,10 +38,11 @@ second at most."""
 
 ALL_ROWS: Final = 1000
 MIN_ROWS: Final = 8
-"""Actors in a snapshot, and the least that each member may report."""
+"""The members share `ALL_ROWS` rows of actors in a snapshot, but each member's allowance is
+at least `MIN_ROWS`."""
 
 ANSWER_TIMEOUT: Final = 3.0
-"""Less than a tool waits by default, so that it learns which node is silent."""
+"""Shorter than a tool's default timeout, so that the tool learns which node is silent."""
 
 
 def overview_of(node: ClusterNode) -> Overview:
@@ -140,7 +141,7 @@ class Overview:
             time=self._wall_clock(),
             interval=interval
             if self.latest
-            else MIN_INTERVAL,  # the first has no rates
+            else MIN_INTERVAL,  # the first snapshot has no rates
             members=tuple(
                 member_row(node, member, shares.get(member.id, 0.0), collector)
                 for member in node.members.all()
@@ -154,13 +155,13 @@ class Overview:
         self._changed.unpark_all()
 
     async def act(self, action: str, node: str, actor: str = "", *, by: str) -> None:
-        """Take an action, and log it here and on its node.
+        """Take an action, and log it on this node and on the target node.
 
         Args:
             action: `pause`, `resume` or `restart` an actor; `drain` or `remove` a node.
             node: The member.
             actor: The actor's name.
-            by: Who asks for it, for the log.
+            by: Who asks for the action, for the log.
 
         Raises:
             ClusterError: It was refused, or the node did not answer.

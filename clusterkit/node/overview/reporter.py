@@ -30,12 +30,13 @@ MAX_ROWS: Final = 60
 
 MIN_PERIOD: Final = 0.5
 SECONDS_PER_ACTOR: Final = 1 / 5000
-"""A reading serves all who ask within `MIN_PERIOD`, and longer on a node with many
-actors: it takes about a microsecond for each."""
+"""One reading of the counters is reused for `MIN_PERIOD` seconds. A node with many actors
+reuses it for longer, because a reading takes about a microsecond for each actor."""
 
 TIMED_FOR: Final = 2.5
-"""Seconds after a reading in which handlers are timed. That is all the time in a small
-cluster, and a part of it in a large one."""
+"""Seconds after a reading in which handlers are timed. In a small cluster, readings are so
+frequent that handlers are timed without a gap. In a large one, they are timed only part of
+the time."""
 
 _TRAFFIC: Final = ("sent_messages", "received_messages", "sent_bytes", "received_bytes")
 
@@ -44,7 +45,7 @@ class Reporter:
     """Turns the counters of a node into rates.
 
     Args:
-        runtime: The node's.
+        runtime: The node's runtime.
         optional: Its optional parts.
         events: Its latest events.
         lag: Returns the lag of its event loop.
@@ -84,8 +85,8 @@ class Reporter:
         """Return the report.
 
         Args:
-            rows: How many actors it may have. The other lists are bounded by it, too.
-            interval: Seconds until the next one will be asked for.
+            rows: How many actors the report may list. This also bounds its other lists.
+            interval: Seconds until the next report will be asked for.
         """
         now = self._runtime.now()
         self._memory.extend(2 * (interval + TIMED_FOR))
@@ -112,7 +113,7 @@ class Reporter:
         )
 
     def _read(self, period: float) -> NodeReport:
-        """Return a report whose actors and links are in the order of their interest."""
+        """Return a report whose actors and links are sorted with the most notable first."""
         runtime = self._runtime
         counts = ActorCounts(runtime, self._optional.statistics())
         rates = _rates(self._handled, counts.handled, period)
@@ -179,7 +180,7 @@ def _interest(link: LinkRow) -> tuple[bool, int, float]:
 
 
 def _rates(before: dict[K, int], now: dict[K, int], period: float) -> dict[K, float]:
-    """Return the rates of the counters that have changed; a lower one began anew."""
+    """Return the rates of the counters that have changed; a counter that fell was reset."""
     if not period:
         return {}
     return {
@@ -216,7 +217,7 @@ class HandlerTimes(Middleware):
             sums[2] += 1
 
     def unseen(self, message: Message, n: int) -> None:
-        """Give a frequent handler its true weight beside a rare one."""
+        """Count untimed messages, so a frequent handler has its true weight in the mean."""
         if sums := self._sums.get(group_of(message.actor), {}).get(message.event):
             sums[2] += n
 

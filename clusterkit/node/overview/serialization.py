@@ -24,7 +24,7 @@ _SCALARS: Final = frozenset({str, int, float, type(None)})
 
 
 def to_plain(value: Any, without: str = "") -> Any:
-    """Return a value as maps and lists, with an empty text in each field `without`."""
+    """Return a value as maps and lists, with "" in each field that `without` names."""
     if type(value) is tuple:
         return [to_plain(item, without) for item in value]
     if type(value) in _SCALARS or isinstance(value, str):

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 PER_SECOND: Final = 50
-"""Messages that are recorded in a second. As many more are if they fail."""
+"""Messages that are recorded in a second. Beyond that quota, up to the same number of failed
+messages are recorded."""
 
 KEEPALIVE: Final = 3.0
 """Seconds after the last query at which a trace ends."""
@@ -42,7 +43,7 @@ MAX_ARGUMENTS: Final = 8
 
 
 class Tracer:
-    """The traces of a node. All viewers of an actor share one."""
+    """The traces of a node. All viewers of an actor share one trace."""
 
     def __init__(self, runtime: Runtime, wall_clock: Callable[[], float]) -> None:
         self._runtime = runtime
@@ -57,13 +58,14 @@ class Tracer:
         """Begin or continue a trace.
 
         Args:
-            actor: Its name, or `kind/key`. An entity is not started by this.
-            run: That of the previous batch; "" at first.
+            actor: The actor's name, or `kind/key`. An entity is not started by this.
+            run: The `run` of the previous batch; "" at first.
             after: The `last` of the previous batch.
 
         Raises:
-            NoSuchActor: At first, no actor has this name. Later it may come back.
-            Rejected: It is the node's own, or the node has too many traces.
+            NoSuchActor: No actor has this name at the first read. Later reads accept a
+                missing actor, since it may come back. An entity may always be absent.
+            Rejected: The actor belongs to the node itself, or the node has too many traces.
         """
         runtime = self._runtime
         may_be_absent = run or "/" in actor
@@ -181,7 +183,7 @@ class _Short(reprlib.Repr):
             and len(x) > MAX_TEXT
         ):
             return f"<{type(x).__name__} of {len(x)}>"
-        # `reprlib` cuts out the middle, and so what marks a password as one.
+        # `reprlib` cuts out the middle of a string, which may be what identifies a password.
         if type(x) is str:
             x = safe_head(x, MAX_TEXT)
         return super().repr1(x, level)

@@ -210,7 +210,7 @@ class Action:
         example: What is typed after the action.
         details: More sentences, for the action's help page.
         arguments: Its arguments, if they differ from the command's.
-        takes: The names of its options. One that no action names belongs to all.
+        takes: The names of its options. An option that no action names belongs to all actions.
         question: What a terminal asks before it deletes something; `{}` is the target.
         only_reads: Whether it changes nothing in the cluster.
     """
@@ -250,7 +250,7 @@ class Command:
         unchanged: What a terminal shows if the result is false; JSON has null then.
         timed: Whether the request has a `timeout` for the node to keep.
         names_user: Whether the request has a `user`, for the log of a change.
-        if_late: What a tool adds to its timeout, if the command changes something.
+        if_late: Text that a tool adds to its timeout error, if the command changes something.
         where: Which program carries it out.
     """
 
