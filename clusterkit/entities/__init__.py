@@ -1,8 +1,9 @@
 """Entities: starts them at the owners of their keys, moves them, and ends them.
 
 A *host* is a node that runs entities. Each node and client computes a key's owner from
-what the hosts announce. There an `Activation` follows the key from its first message to
-its end; begin with that class.
+what the hosts announce. On the owner, an `Activation` follows the key from its first message
+to its end; begin with that class. Its subclasses load and store the state: `PlainActivation`
+for an entity that is not durable, and `DurableActivation`, in `durable/`, for one that is.
 
 Before a host starts a key, it asks the hosts that may still have it. So a key has one
 activation while the hosts reach each other. In a partition it may have two, and the

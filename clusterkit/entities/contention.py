@@ -39,11 +39,11 @@ class Contention:
         return f"<Contention of {len(self._pauses)} entities>"
 
     def lose(self, name: str, other_seconds: float = 0.0) -> None:
-        """Pause an entity, since its turn has failed. Each further failure pauses longer.
+        """Pause an entity whose turn has failed. Each further failure lengthens the pause.
 
         Args:
             name: The entity, as `kind/key`.
-            other_seconds: How long the other host needs for its turn. It is added.
+            other_seconds: How long the other host needs for its turn; added to the pause.
         """
         if self.seconds_left(name):  # the turns of one commit count as one failure
             return

@@ -2,8 +2,9 @@
 
 `durable.roster` decides for which kinds a host *waits*. It then resumes no interrupted task of
 those kinds, since another host may be running that task. At first it also *stands by*: it
-starts no entity for a post, a reminder or a parked saga. That ends with its first caller, or
-when one of its entities sets a reminder, because the other hosts may be unable to do that work.
+starts no entity for a post, a reminder or a parked saga. It stops standing by when it gets its
+first caller, or when one of its entities sets a reminder, because the other hosts may be unable
+to do that work.
 
 A host that is cut off often notices that later than the others do. If its network returns in
 between, it would start entities whose tasks have moved. So it also holds stored work back while
@@ -32,10 +33,10 @@ _OF_OPERATORS: Final = "retry", "cancel"
 
 
 class KindWaits:
-    """The waits of one host.
+    """Tracks the kinds for which one host waits for hosts that it does not see.
 
     Attributes:
-        guarded: The kinds for which it may have to wait: those on the roster.
+        guarded: The kinds for which the host may have to wait: those on the roster.
         kinds: The kinds for which it waits.
         is_redialling: Whether it starts no entity of those kinds yet, even for a caller.
     """
@@ -56,7 +57,7 @@ class KindWaits:
         self._called &= self.kinds
 
     def begin_redial(self) -> None:
-        """Hold callers back while the host dials those that it has lost."""
+        """Hold callers back while this host dials the hosts that it has lost."""
         self.is_redialling = True
 
     def end_redial(self) -> None:
@@ -77,7 +78,7 @@ class KindWaits:
             self._called.add(kind)
 
     def must_hold(self, activation: Activation) -> bool:
-        """Return whether a start has to wait until the host knows whom it has lost."""
+        """Return whether a start has to wait until the host knows which peers it lost."""
         kind, directory = activation.kind.name, self._host.directory
         if self.is_redialling and kind in self.kinds:
             return True
@@ -89,8 +90,8 @@ class KindWaits:
     def refuse_stored_work(self, activation: Activation) -> bool:
         """Refuse the messages of a starting entity if the host stands by; return whether it has.
 
-        The refusal is that of a lost commit. So it costs no try, and frees a claimed reminder
-        at once.
+        The error is the same as when another host has committed first. So the refusal uses up
+        no try, and frees a claimed reminder at once.
         """
         kind, queue = activation.kind.name, activation.mailbox.queue
         if not _has_only_stored_work(activation):
@@ -99,7 +100,7 @@ class KindWaits:
             return False
         calls = activation.runtime.inbound_calls
         for record, origin, *_ in activation.mailbox.take_calls():
-            if _action(record) == "slot":  # neither taken nor declined
+            if _action(record) == "slot":  # the slot is neither taken nor declined
                 calls.reply(origin, record, None)
             else:
                 cause = Stale(

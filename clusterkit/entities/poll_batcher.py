@@ -2,9 +2,10 @@
 
 The posts, and the reminders and tasks of each kind, are polled by separate trio tasks. All
 periods count from one origin. So these tasks wake together, and their reads join one batch
-if they reach no checkpoint before.
+unless a task reaches a trio checkpoint before its read.
 
-No read for a metric belongs here. It may pass many dead rows, and all wake-ups would wait.
+Do not add reads for metrics here. Such a read may scan many dead rows, and all wake-ups would
+wait for it.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ Query: TypeAlias = "Callable[[list[Q], Transaction], list[R]]"
 """Returns a result for each of its items."""
 
 ROWS: Final = 2000
-"""Rows after which a batch takes no further read. The event loop handles them in one go."""
+"""Rows at which a batch is full. The event loop handles the rows of a batch in one go."""
 
 
 class PollBatcher:

@@ -32,14 +32,14 @@ POLL_INTERVAL: Final = 0.5
 """Seconds between two checks of the store's state, and between two probes."""
 
 IDLE: Final = 10.0
-"""A host that has peers probes the store when that has been silent for this many seconds."""
+"""A host with peers probes the store after this many seconds without an answer from it."""
 
 WITNESS_INTERVAL: Final = 4.0
 """Least seconds between the two answers of a witness, however short `store_timeout` is."""
 
 MAX_ASKED: Final = 3
-"""Hosts of a kind that are asked at a time. If all asked all, an outage would make every
-pair of hosts connect."""
+"""Hosts of a kind that are asked at a time. If each host asked all others, an outage would
+make every pair of hosts connect."""
 
 PROBE_TIMEOUT: Final = 2.0
 """Seconds that another host has for its probe."""
@@ -147,7 +147,7 @@ class StoreWatch:
         return [host.node.id for host in hosts if host.node.id != self._runtime.name]
 
     def _successors(self, kind: str) -> list[str]:
-        """Return the other hosts of a kind; none if one could lose unsaved changes."""
+        """Return the other hosts of a kind; none if any of them could lose unsaved changes."""
         others = self._others(kind)
         return others if all(map(self._host.directory.can_take_over, others)) else []
 

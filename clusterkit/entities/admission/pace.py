@@ -7,16 +7,17 @@ from typing import Final, NamedTuple
 
 BUDGET: Final = 0.2
 """Seconds for which a batch of calls may hold the loop; background work has half as many.
-A calm host looks at the loop this often. A round of twice that time is a *stall*."""
+A calm host measures the loop's delay this often. A round of twice that time is a *stall*."""
 
 FIRST_SIZE: Final = 4
 GROWTH: Final = 4
-"""The size of a first batch, and the factor by which a batch exceeds the use of the last. The
-time of a piece may depend on its arguments, so the size grows only with use."""
+"""The size of a first batch, and the growth factor, which multiplies the number of pieces that
+the last batch has used. The time of a piece may depend on its arguments, so the size grows
+only with use."""
 
 DECAY: Final = 0.9
-"""The factor by which the time of a piece falls at most, for each piece that ends. Work that
-awaits something first leaves the loop idle for a while, which proves nothing."""
+"""For each piece that ends, the estimated time of a piece falls at most by this factor. Work
+that awaits something first leaves the loop idle for a while, which does not prove it cheap."""
 
 
 class Batch(NamedTuple):
@@ -27,7 +28,7 @@ class Batch(NamedTuple):
         ended: The pieces that have ended, also those of earlier batches.
         earlier: The pieces of earlier batches that were unfinished at its start.
         held: For how long the loop was held.
-        is_mixed: Whether there was background work beside it.
+        is_mixed: Whether background work ran while the batch was open.
     """
 
     used: int
@@ -58,8 +59,9 @@ def next_pace(
 ) -> Pace:
     """Size the next batch so that it would hold the loop for the seconds of `budget`.
 
-    `blame` is the lane's share of a stall. A pause does not say whose it is, so the lanes
-    with several ends in it share it. The one that has caused it will stall again.
+    `blame` is the lane's share of a stall. A pause does not show which lane has caused it, so
+    the lanes in which several pieces have ended share the blame. The lane at fault will stall
+    the loop again.
     """
     size, seconds, usual, only_waits = pace
     used, ended, earlier, held, is_mixed = batch

@@ -1,8 +1,9 @@
-"""`WakeUpLane`: the functions that make due work go on, such as a saga after its deadline.
+"""`WakeUpLane`: paces the functions that resume due work, such as a saga after its deadline.
 
 A wake-up ends at once, and what it sets off reaches the loop and the store only some passes
-later. So no pause measures it, and its batches have a fixed size. They also wait until the
-store has caught up, or calls would wait behind all their rows; but only for one round.
+later. So the loop's pauses do not show its cost, and batches of wake-ups have a fixed size.
+A batch also waits until the store has caught up, or calls would wait behind all the rows of
+the woken work. That wait lasts for one round at most.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.admission.admission import Admission
 
 WAKE_UPS: Final = 64
-"""The wake-ups of a batch, and the entities that may wait for the store when it opens."""
+"""The base size of a batch of wake-ups, and of the store's backlog at which a batch waits."""
 
 FOR_EACH_CALL: Final = 4
 """Further wake-ups for each call of the last round, since calls cause such work."""
@@ -58,7 +59,7 @@ class WakeUpLane(Lane):
             self._admission.add(LaneWaiter(self, partial(self._begin, *key)))
 
     async def wait(self, admitted: Latch) -> None:
-        """Wait as a wake-up does, with a new event of the caller's loop."""
+        """Wait to be admitted as a wake-up. `admitted` is a new event of the caller's loop."""
         self.submit(admitted.set)
         if not admitted.is_set():
             await admitted.wait()

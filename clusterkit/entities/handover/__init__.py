@@ -5,6 +5,6 @@ owner asks for it. The old host stops the entity first, unless running tasks hol
 their `grace`.
 
 The entity's value and its casts go to the next host, and the sender keeps them until that
-is acknowledged. Calls are not forwarded: their callers get `Moved`, and send them again
+host acknowledges them. Calls are not forwarded: their callers get `Moved`, and send them again
 behind the casts.
 """

@@ -5,7 +5,8 @@ earlier casts have arrived there. Casts are forwarded, because no sender waits f
 They stay in the mailbox until a host that owns the key accepts them. So they do not travel
 in circles, and they do not overload that host.
 
-Timers do not travel. So an entity that had one is started there, and its `init` sets them.
+Timers do not travel. So an entity that had a timer is started on the next host, where its
+`init` sets the timers again.
 
 An entity's *value* is what its `dump` returns. Its *last save* is a value that the
 store has not taken yet. Both travel in a `give`, the call that brings keys to a host.
@@ -93,10 +94,10 @@ async def _start_at(activation: Activation, node: str) -> None:
 
 
 def _redirect_calls(activation: Activation, node: str) -> None:
-    """Redirect the calls that follow no cast of their sender in the mailbox.
+    """Redirect each call, unless a cast of the same sender is ahead of it in the mailbox.
 
-    They cannot wait until no cast is left: while another host holds the key, new casts
-    keep arriving here, and its handlers may wait for one of these calls.
+    The calls cannot wait until no cast is left: while another host holds the key, new casts
+    keep arriving here, and the handlers on that host may wait for one of these calls.
     """
     senders: set[str] = set()
 
@@ -148,12 +149,12 @@ def _recover(activation: Activation, node: str, answer: Any, casts: list[Item]) 
     if isinstance(answer, Unanswered):
         activation.refuse_calls(Moved())
     if answer is Unanswered.TOO_LARGE and activation.last_save is not None:
-        activation.last_save.fits = False  # into a message, so it stays here
+        activation.last_save.fits = False  # too large for a message, so it stays here
     elif answer is Unanswered.TOO_LARGE and activation.values:
         activation.values = activation.values[:-1]
         activation.report_lost(f"its value exceeds the max_message of {node}")
     if answer in (Unanswered.UNKNOWN, Unanswered.TOO_LARGE):
-        # They may have run, and must not run twice.
+        # The casts may have run, and must not run twice.
         _report_undelivered(activation, node, casts)
     else:
         activation.mailbox.put_back(casts)

@@ -4,6 +4,6 @@ The store cannot tell who owns a key, so any host claims a due reminder and call
 entity. The claim only saves work: the entity reads the reminder again in its turn, so a
 second call does nothing.
 
-A due time stays in the store until the hook has returned and its changes are saved. So no
-failure loses a reminder. All times are those of the store's clock.
+A due time stays in the store until the *hook*, `handle_reminder`, has returned and its changes
+are saved. So no failure loses a reminder. All times are those of the store's clock.
 """

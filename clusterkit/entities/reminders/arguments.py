@@ -22,7 +22,7 @@ MAX_YEARS: Final = 1000
 """Bounds all times, so that their sums fit into a `datetime`."""
 
 MAX_CRON: Final = 1000
-"""Characters of a cron line with its zone. An index of PostgreSQL has to hold them."""
+"""Most characters of a cron line with its zone. They have to fit into a PostgreSQL index."""
 
 _MAX_SECONDS: Final = MAX_YEARS * 366 * 86_400
 
@@ -34,7 +34,7 @@ def checked_name(name: object) -> str:
             f"the name of a reminder must be text of 1 to {MAX_KEY} bytes without "
             f"control characters, not {name!r:.100}"
         )
-    return str.__str__(name)  # of an enum's member, its value
+    return str.__str__(name)  # for an enum member, this gives its value
 
 
 def checked_timing(at: object, after: object, every: Any, zone: Any = None) -> Timing:
@@ -55,7 +55,7 @@ def checked_timing(at: object, after: object, every: Any, zone: Any = None) -> T
 def _cron(every: Any, zone: Any) -> str:
     if zone is None and not isinstance(every, (str, time)):
         return ""
-    # With a zone and no calendar, this raises the error that jobs have for that.
+    # Given a zone but no calendar, this raises the same error as for a scheduled job.
     text = encode_calendar(typed("Calendar", parse_schedule(every, zone)))
     if len(text) > MAX_CRON:
         raise past_limit(

@@ -35,7 +35,7 @@ GAP: Final = 60 * SECOND
 """After this long without a reading, the clock may have jumped ahead and back unnoticed."""
 
 PAUSE: Final = 5.0
-"""Seconds before the first search, and between two."""
+"""Seconds before the first search, and between two searches."""
 
 
 class ClockWatch:

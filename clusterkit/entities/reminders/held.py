@@ -1,9 +1,9 @@
 """`HeldReminders`: the held reminders that a host knows, for its metric.
 
-No index finds them. A host knows those that it has held itself, and those that its
+No index finds held reminders. A host knows those that it has held itself, and those that its
 `ClockWatch` has found, since their next try is far ahead. That search runs after the
-host's start. It runs again after a change of the hosts, since one that has left may have
-been the only one to know.
+host's start. It runs again after a change of the hosts, since a host that has left may have
+been the only one that knew of a held reminder.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from clusterkit.entities.reminders.table import ReminderTable
 
 SEARCH_PAUSE: Final = 240.0
-"""The least seconds between two searches for a change of the hosts. The alert lasts longer."""
+"""The least seconds between two searches that changes of the hosts cause. The alert for held
+reminders lasts longer than this."""
 
 
 class HeldReminders:
@@ -35,7 +36,7 @@ class HeldReminders:
         return f"<HeldReminders {len(self._table.held)} of {self._kind}>"
 
     async def refresh(self) -> None:
-        """Read the next page of them, and forget those that have gone on.
+        """Reread the next page of held reminders, and forget those that are no longer held.
 
         Raises:
             StoreError: The store has failed.

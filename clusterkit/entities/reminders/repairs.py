@@ -88,9 +88,10 @@ def select(
 
 
 def row_kinds(kind: str) -> tuple[str, ...]:
-    """Return the kinds of the rows of a kind's reminders, in the order for `drop`.
+    """Return the values of the column `kind` for a kind's reminders, in the order for `drop`.
 
-    The main rows go first. The others are ignored without them, so no half reminder is left.
+    The main rows go first. Extra rows are ignored without their main row, so no partial
+    reminder is left.
     """
     return kind, kind + CRON, kind + NEXT
 
@@ -123,7 +124,7 @@ def ids_after(
     """Return key and name of up to `limit` selected rows that follow `last` in its kind."""
     kind, (key, name) = last.kind, max(last[1:], (which.key or "", ""))
     condition = f"{_BEFORE_END * (which.key is not None)} {_FAILED * which.only_failed}"
-    _, end = extra_range(which.key or "")  # also above its main rows
+    _, end = extra_range(which.key or "")  # also above the key's main rows
     values = {"end": end, "limit": limit}
     rows = transaction.execute_by_index(
         _MAIN_ROWS.format(condition), kind=kind, key=key, name=name, **values

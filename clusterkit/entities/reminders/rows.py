@@ -1,8 +1,8 @@
 """How a `Schedule` is stored in the rows of `ck_reminder`.
 
 Each reminder has a main row under the kind of its entity. Release 0.1.0 knows only that
-row. A cron line and `Schedule.then` are stored in extra rows, under kinds that this
-release never reads. An extra row is valid only while it matches the main row, and is
+row. A cron line and `Schedule.then` are stored in extra rows, under kinds that 0.1.0
+never reads. An extra row is valid only while it matches the main row, and is
 orphaned otherwise. So a host of any release cancels or replaces the whole reminder.
 """
 
@@ -23,7 +23,8 @@ COUNTS: Final = MAX_FAILURES + 1
 """The column `stamp` is the stamp times this, plus the failures."""
 
 _NO_PERIOD: Final = 1
-"""The period in that row. No program can give it, so `remind` always replaces the row."""
+"""The period in the main row of a cron reminder. No program can give this period, so `remind`
+always replaces the row."""
 
 
 class ReminderRow(NamedTuple):

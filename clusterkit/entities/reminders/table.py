@@ -28,7 +28,8 @@ MAX_CLOCK_AGE: Final = 2.0
 """Seconds for which a reading of the store's clock is used. Each poll makes a new one."""
 
 CLAIMS_PER_PASS: Final = 32
-"""Claims after which one begins at the start, where a reminder may have been added."""
+"""Once in this many claims, the search restarts at the beginning of the index, where a reminder
+may have been added."""
 
 
 class ReminderTable:
@@ -143,8 +144,10 @@ class ReminderTable:
     async def claim(self, most: int) -> dict[Id, Schedule]:
         """Claim due reminders. If the answer is lost, they wait for the lease to end.
 
-        A claim goes on where a full one has begun, since beside an open transaction
-        PostgreSQL keeps the claimed rows in the index.
+        If a claim finds at least `most` reminders, the next one begins at the earliest `retry`
+        that they had. That skips the old index entries of earlier claims, which PostgreSQL
+        keeps while another transaction is open. The search restarts at the beginning after
+        `next_claim`, and once in `CLAIMS_PER_PASS` claims.
         """
         work = partial(sql.claim, self._kind, most, latest=self.guard.now() + JUMP)
         found = await self._database.transact(partial(work, earliest=self._earliest))

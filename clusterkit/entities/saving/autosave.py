@@ -75,7 +75,7 @@ class Autosave:
         if not activation.awaits_message:
             stored.seen = _QUEUED
             save = partial(self._save_changes, activation, stored)
-            # It runs between this handler and the next, however long the queue is.
+            # The dump runs between this handler and the next, however long the queue is.
             activation.mailbox.put_first([BETWEEN, save])
         elif stored.seen != activation.handled:
             self._save_changes(activation, stored)

@@ -30,7 +30,7 @@ class LastSave:
         row: What is known of the row that the value is to replace.
         data: The encoded value; None deletes the stored one.
         error: Why the latest try has failed.
-        fits: Whether it fits into a message, as far as known.
+        fits: Whether the value fits into a message, as far as known.
     """
 
     __slots__ = ("data", "error", "fits", "row")
@@ -45,7 +45,7 @@ class LastSave:
         return f"<LastSave on version {self.row.version}>"
 
     def for_transfer(self) -> list[Any]:
-        """Return it in the form in which a handover sends it to the next host."""
+        """Return this save in the form in which a handover sends it to the next host."""
         return [self.row.version, self.data, self.row.unconfirmed_with(self.data)]
 
     def why_lost(self) -> str:

@@ -35,7 +35,8 @@ INTERVAL: Final = 30.0
 """Seconds between two comparisons at most."""
 
 AFTER_CHANGE: Final = 2.0
-"""Seconds after a change of the hosts. By then the other side of a partition knows of it."""
+"""Seconds from a change of the hosts to a second comparison. By then the other side of a
+partition knows of the change."""
 
 POLL_INTERVAL: Final = 0.25
 """Seconds between two checks whether the other hosts have handed over their keys."""

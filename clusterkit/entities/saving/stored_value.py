@@ -46,8 +46,8 @@ class StoredValue:
         self.seen = -1
         self._digest = b""  # of the value that needs no save
         self._unsure = unconfirmed  # the digests of the unconfirmed saves
-        # It exists only during a save, to save memory. Unlike a `Lock`, any task may
-        # release it.
+        # The semaphore exists only during a save, to save memory. Unlike a `Lock`, any task
+        # may release it.
         self._lock: trio.Semaphore | None = None
 
     def __repr__(self) -> str:
@@ -63,7 +63,7 @@ class StoredValue:
         self._digest = _digest(data)
 
     def differs_from(self, data: bytes | None) -> bool:
-        """Return whether the row may hold anything else than an encoded value."""
+        """Return whether the row may hold anything other than the encoded value `data`."""
         return self.is_saving or _digest(data) != self._digest
 
     async def save(
@@ -113,7 +113,7 @@ class StoredValue:
     def unconfirmed_with(self, data: bytes | None) -> list[bytes]:
         """Return the digests of unconfirmed saves for the host that takes over `data`.
 
-        They include that of `data`, because this host may have saved it already.
+        They include the digest of `data`, because this host may have saved it already.
         """
         return [*dict.fromkeys((*self._unsure, _digest(data)))]
 
