@@ -1,8 +1,8 @@
-"""The crash barrier: which errors of application code end a handler, and which go on.
+"""The crash barrier: which application errors only crash a handler, and which propagate.
 
-Libraries also raise what is no `Exception`: a Rust extension that panics, or asyncio's
-`CancelledError`. Such an error is a crash like any other. Only three kinds go further
-than the handler: `KeyboardInterrupt`, `SystemExit`, and trio's cancellation of the
+Libraries also raise errors that are not an `Exception`: the panic of a Rust extension, or
+asyncio's `CancelledError`. Such an error is a crash like any other. Only three kinds go
+further than the handler: `KeyboardInterrupt`, `SystemExit`, and trio's cancellation of the
 current task. Errors may come in groups, which `leaves` and `collapsed_groups` take apart.
 """
 
@@ -69,7 +69,7 @@ def collapsed_groups() -> Iterator[None]:
 
     The nursery inside `create_cluster` wraps every exception in a group. But its caller
     does not know of the nursery, and expects an exception as the block raised it.
-    Cancellations beside an error are dropped. Several errors stay a group.
+    Cancellations that accompany a single error are dropped. Several errors stay a group.
     """
     try:
         yield

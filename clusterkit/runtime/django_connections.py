@@ -1,13 +1,14 @@
-"""Looks after the connections of Django that a node's code uses.
+"""Manages the Django database connections that a node's code uses.
 
 Django has one connection for each thread and alias, and checks it only between requests.
 A node has no requests, and its code may use any thread. So once the program has imported
 Django, a node wraps `ensure_connection`, which precedes each cursor and transaction.
-Code that makes no query does not get there, and code outside a node gets no check.
+Code that makes no query never reaches the wrapper, and code outside a node gets no check.
 
 A connection that works stays open until the node ends, whatever its `CONN_MAX_AGE`.
-Handlers share asgiref's thread, and one of them may be amid an `aiterator()`.
-Other threads return a connection to its pool when their function ends; see `releasing`.
+That is because handlers share asgiref's thread, and one of them may be in the middle of an
+`aiterator()`. Other threads return a connection to its pool when their function ends; see
+`releasing`.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 CLOSE_SECONDS: Final = 1.0
-"""How long a node waits at its end for a busy connection. That one is closed later."""
+"""How long a shutdown waits for a busy connection. One that stays busy is closed later."""
 
 _BASE: Final = "django.db.backends.base.base"
 
@@ -114,10 +115,11 @@ def has_pool() -> bool:
 
 
 def releasing(function: Callable[..., R]) -> Callable[..., R]:
-    """Let a function that a node's code runs in any free thread return pooled connections.
+    """Wrap a node's worker-thread function, so that it releases pooled connections on exit.
 
-    The end of a try would be too late, since one try may use more threads than the pool has
-    connections. A connection stays with its thread while a transaction or a cursor is open.
+    Releasing them at the end of a try would be too late, since one try may use more threads
+    than the pool has connections. A connection stays with its thread while a transaction or
+    a cursor is open.
     """
 
     def run(*args: Any) -> R:
@@ -188,7 +190,7 @@ def _check(db: Any) -> None:
         is_suspect = db.errors_occurred or (
             is_new and (is_old or db.health_check_enabled)
         )
-    else:  # the same run would commit the rest of a transaction that it has lost
+    else:  # reconnecting within a run would commit the rest of a lost transaction
         is_suspect = db.errors_occurred and is_new
     if is_suspect:
         db.errors_occurred = False
@@ -202,7 +204,7 @@ def _used_by(runtime: object) -> list[Any]:
 
 
 def _close_when_idle(runtime: object) -> None:
-    _wrap_connections(user := object())  # the program may take one over meanwhile
+    _wrap_connections(user := object())  # the program may reuse a connection meanwhile
     try:
         while True:
             with _closing:

@@ -33,11 +33,12 @@ Cause = Literal["stopped", "out_of_time", "cut", "crash_loop", "door_full", "ord
 """Why a cast was dropped or returned, where a `DropReason` says too little.
 
 - `stopped`: its receiver had been stopped.
-- `out_of_time`: it still waited when the time of a shutdown was up.
+- `out_of_time`: it was still queued when a shutdown ran out of time.
 - `cut`: its handler was cancelled.
 - `crash_loop`: its receiver has crashed too often in a row, or cannot start.
-- `door_full`: an ending node held so many casts of its sender that the sender would wait.
-- `order`: it must not overtake the casts that have gone back before it.
+- `door_full`: a node in shutdown held so many of a sender's casts that the sender would have
+  to wait.
+- `order`: it must not overtake earlier casts that were returned to the sender.
 """
 
 Why = Cause | DropReason | Literal["undelivered"]
@@ -51,8 +52,8 @@ CAST_SILENCE: Final = 60.0
 """Seconds between two log lines about the same cast to the same actor."""
 
 MAX_KINDS: Final = 256
-"""Combinations of reason, peer and actor that are counted separately at one time, and
-of actor and cast whose last log line is remembered."""
+"""The most combinations of reason, peer and actor that are counted separately at one time.
+Also the most pairs of actor and cast whose last log line is remembered."""
 
 MAX_TEXT: Final = 128
 """Characters of the name of an actor or a cast in a log line."""
@@ -133,7 +134,7 @@ class DropCounts:
             self.explain("dropped", why, actor, n)
 
     def explain(self, fate: str, why: Why, actor: str, n: int = 1) -> None:
-        """Log at once, and without a limit, why casts were `dropped` or `returned`."""
+        """Log at once, and without throttling, why casts were `dropped` or `returned`."""
         fields = {"node": self._node, "actor": actor or None, "n": n}
         log(fates, logging.DEBUG, "cast_fate", fate=fate, reason=why, **fields)
 
@@ -154,12 +155,12 @@ class DropCounts:
             process.count_lost(n, "cut")
 
     def finish(self, actors: Iterable[Process]) -> None:
-        """Count and publish all casts that end with the node, while it has listeners."""
+        """Count and publish the casts lost at shutdown, while the node has listeners."""
         for process in dict.fromkeys(actors):
             process.put_back_backlog()
             self.drop_waiting(process)
             n = len(process.casts_at_work())
-            if n and not process.owns(process.runtime.thread.task()):  # that goes on
+            if n and not process.owns(process.runtime.thread.task()):  # else it goes on
                 self.drop_cut(process, n)
         self._is_finished = True
         self.publish()
@@ -196,7 +197,8 @@ class DropCounts:
     def _note(self, kind: _Kind, n: int) -> None:
         """Add to the totals, and to the counts that are published next.
 
-        Peers choose the names in them, so beyond `MAX_KINDS` only the reason is kept.
+        Peers choose the names that key the counts, so beyond `MAX_KINDS` keys only the
+        reason is kept.
         """
         totals = self.dropped if kind[0] is Dropped else self.busy
         totals[kind[1]] += n

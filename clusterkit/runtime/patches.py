@@ -1,7 +1,7 @@
 """Wraps functions of other libraries, for as long as a node or a job needs that.
 
 A wrapper passes on the calls of all other code. It stays in place if another library has put
-its own on top.
+its own wrapper on top.
 """
 
 from __future__ import annotations
@@ -37,9 +37,10 @@ os.register_at_fork(
 def patch(
     user: object, target: object, name: str, around: Callable[..., Any] | None
 ) -> bool:
-    """Let a function call `around(original, …)`, until `end_patches` for each user.
+    """Route a function through `around(original, …)` until each user calls `end_patches`.
 
-    With None, the wrapper only hides the function from those who know its identity.
+    If `around` is None, the wrapper only hides the function from code that looks for it by
+    identity.
 
     Returns:
         False if the target lacks the function, or takes no attributes.

@@ -26,7 +26,7 @@ def redact(runtime: Runtime, value: Any, *, mask: str | None = HIDDEN) -> Any:
 def redact_error(
     runtime: Runtime, row: dict[str, Any], field: str = "error"
 ) -> dict[str, Any]:
-    """Return a row after `redact` of its error, `Class: text`. The class always stays."""
+    """Return a row with its error, `Class: text`, redacted. The class name always stays."""
     if not (error := row[field]):
         return row
     name = error_class(error)

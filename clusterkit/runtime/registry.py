@@ -34,7 +34,8 @@ class Registry:
 
     Attributes:
         table: The actors and entities, by name or alias; only to be read.
-        tasks: The `@task`s of those that use some. So the others need no slot for them.
+        tasks: The `@task`s of each actor that uses any. They are kept here so that other
+            actors need no attribute for them.
         at_end: The callbacks of `on_instance_end`, for the actors that have some.
         task_ends: How many tasks have ended, by class, name and outcome.
         longest_grace: The most seconds by which tasks can prolong a shutdown.
@@ -109,11 +110,11 @@ class Registry:
         return name
 
     def expect_grace(self, seconds: float) -> None:
-        """Note that a task with this grace may run on the node."""
+        """Note that a task with this grace period may run on the node."""
         self.longest_grace = max(self.longest_grace, seconds)
 
     def add_entity(self, process: Process) -> None:
-        """Let `get` find an entity. Iteration leaves them out, as there are so many."""
+        """Let `get` find an entity. Iteration skips entities, as there are so many."""
         if self._named is self.table:
             self._named = {p.name: p for p in self}
         self.table[process.name] = process

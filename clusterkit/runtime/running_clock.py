@@ -1,6 +1,6 @@
 """Keeps trio's clock running in a test that uses freezegun.
 
-That library stops the clock, or sets it by decades. A node's timers would then hang.
+That library stops the clock, or shifts it by decades. A node's timers would then hang.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def clock_running() -> Iterator[None]:
     """Let trio's default clock go on during a block, whenever freezegun is imported."""
     kind, user = type(trio.lowlevel.current_clock()), object()
     if kind.__name__ == "SystemClock":
-        if "freezegun" not in sys.modules:  # it will not find what the clock reads
+        if "freezegun" not in sys.modules:  # hide `perf_counter` from a later import
             patch(user, sys.modules[kind.__module__], "perf_counter", None)
         else:  # the clock may be frozen already, and must not jump at the thaw
             if not hasattr(kind.current_time, "__wrapped__"):

@@ -1,7 +1,8 @@
-"""Which actors can still be started while the node ends.
+"""Which actors can still be started while the node shuts down.
 
-Handlers may finish their work with the help of new actors. But the end must not go on
-for ever: nobody else starts actors, and those that the node has stopped stay stopped.
+Handlers may finish their work with the help of new actors. But the shutdown must not go on
+for ever. So code outside of actors cannot start any, and actors that the node has stopped
+stay stopped.
 """
 
 from __future__ import annotations
@@ -19,18 +20,18 @@ if TYPE_CHECKING:
 
 
 class StartRefused(NodeDown):
-    """The node ends, so it does not start this actor."""
+    """The node is shutting down, so it does not start this actor."""
 
 
 class Ending:
-    """The end of a node, from the start of its `shutdown`.
+    """Decides which actors may still start during a node's `shutdown`.
 
     Args:
         registry: The node's actors.
 
     Attributes:
         stopped: Names of the actors that the node has asked to stop.
-        started: The actors that were started during the end.
+        started: The actors that were started during the shutdown.
     """
 
     def __init__(self, registry: Registry) -> None:
@@ -42,8 +43,8 @@ class Ending:
         """Check that a task may start an actor with this name.
 
         Raises:
-            StartRefused: It belongs to no actor; it would revive an actor that the node
-                has stopped; or its own actor was started during the end, and is being
+            StartRefused: The task belongs to no actor; it would revive an actor that the node
+                has stopped; or its own actor was started during the shutdown, and is being
                 stopped.
         """
         starter = next((p for p in self._registry if p.owns(task)), None)

@@ -38,13 +38,13 @@ class ThreadGuard(threading.local):
     Attributes:
         is_here: Whether the current thread is that one. Each thread sees its own value.
             In a forked child process it is False everywhere.
-        ours: Whether a message may take trio's way from here. It differs from `is_here`
-            only in a guard from `shared`.
+        ours: Whether the current code may send messages as trio code does. It differs from
+            `is_here` only in a guard from `shared`, where it also requires a trio task.
         advice: How another thread reaches this one.
-        copied: Whether this process is a child that was forked since.
+        copied: Whether this process is a child that was forked after the guard was made.
         run: The event loop of that thread, for a quicker check.
         task: Returns the trio task in whose name the current code asks something of the
-            node. For a handler on asyncio, that is the task that waits for it.
+            node. For a handler on asyncio, that is the task that waits for the handler.
     """
 
     # All threads have the same value for what is in `__slots__`.
@@ -120,7 +120,7 @@ class _SharedGuard(ThreadGuard):
 class ForeignThread:
     """What a reference does in a thread other than its node's: it refuses.
 
-    A node that asyncio programs use has a subclass that carries messages over.
+    A node that asyncio programs use has a subclass that passes messages to the node.
 
     Args:
         thread: Guard for the node's thread.

@@ -21,11 +21,11 @@ SILENCE: Final = 10.0
 """Seconds for which the repeats of an event are only counted."""
 
 CRASH_BURST: Final = 10
-"""Crashes of one kind that are logged before that. Each may have another cause."""
+"""Crashes of one kind that are logged before throttling begins. Their causes may differ."""
 
 
 class ThrottledLog:
-    """A `LogThrottle` that tells its count, even if no further event comes.
+    """A `LogThrottle` that reports how many events it left out, even if no more come.
 
     For that it logs the last event that it has left out, without its traceback. The
     field `ago` has the seconds since that event, whose cause may be over.
@@ -49,7 +49,7 @@ class ThrottledLog:
         raised: BaseException | Confidential | None = None,
         burst: int = 1,
     ) -> None:
-        """Log an event, or count it if the same was just logged for this `kind` of it.
+        """Log an event, or only count it if it was just logged with the same `kind`.
 
         Events from different lines of code (the field `at`) are not the same.
         """
@@ -83,7 +83,7 @@ class ThrottledLog:
         self.log(_actors, level, event, map(str, cause), fields, raised, CRASH_BURST)
 
     def flush(self) -> None:
-        """Tell all counts now, since the node or an outage of its store ends."""
+        """Log all pending counts now, because the node stops or a store outage is over."""
         for key in list(self._last):
             self._write(key)
 

@@ -7,7 +7,7 @@ The shortcuts that send are off on a node whose middleware has an outgoing side.
 that run a handler decline a message that has keyword arguments, that middleware has to
 see, or that is for a durable entity.
 
-Each docstring has the gain of its shortcut. With these and `sleep` off, a call within a
-node takes 10 times as long, and a cast 8 times. Between nodes a call takes 1.6 to 1.9
-times as long (`tests/bench/pairs.py`, on two idle cores).
+Each shortcut's docstring says how much it saves. With these shortcuts and the shortcut
+`sleep` off, a call within a node takes 10 times as long, and a cast 8 times. Between nodes a
+call takes 1.6 to 1.9 times as long (`tests/bench/pairs.py`, on two idle cores).
 """

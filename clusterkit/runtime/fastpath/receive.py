@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     FrameShortcut = Callable[[Runtime, Peer, list[Record], int, float, int], int]
 
 MANY: Final = 8
-"""Casts in a frame from which on it is faster to deliver all at once."""
+"""With at least this many casts in a frame, it is faster to deliver them all at once."""
 
 
 def shortcuts_by_kind() -> dict[int, list[FrameShortcut]]:
@@ -47,7 +47,8 @@ def answer_calls(
 ) -> int:
     """Answer the leading calls in the reader's task; see `take_now`.
 
-    Without it a single call takes 1.08 times the instructions at both ends together.
+    Without this shortcut, a single call takes 1.08 times the instructions at both ends
+    together.
     """
     connection = peer.connection
     if connection is None or len(peer.open_calls) + len(records) > room:
@@ -79,9 +80,9 @@ def answer_calls(
 def handle_casts(
     runtime: Runtime, peer: Peer, records: list[Record], size: int, *_: float
 ) -> int:
-    """Handle a frame of casts that are alike in the reader's task; see `handle_burst`.
+    """In the reader's task, handle a frame of casts that are alike; see `handle_burst`.
 
-    Without it casts between two processes take 1.1 times as long.
+    Without this shortcut, casts between two processes take 1.1 times as long.
     """
     process, connection = _actor_with_room(runtime, records, size), peer.connection
     if process is None or not handle_burst(process, records, peer, size):
@@ -96,8 +97,8 @@ def deliver_casts(
 ) -> int:
     """Queue a frame of casts to one actor in one step.
 
-    Without it a cast to an `async def` handler takes 1.13 times the instructions at both
-    ends together.
+    Without this shortcut, a cast to an `async def` handler takes 1.13 times the instructions
+    at both ends together.
     """
     process = _actor_with_room(runtime, records, size)
     if process is None or not m.are_casts_to(records[0][m.ACTOR], records):
@@ -112,7 +113,7 @@ def deliver_casts(
 def _actor_with_room(
     runtime: Runtime, records: list[Record], size: int
 ) -> Process | None:
-    """Return the actor of the first record, if they are many and all fit its mailbox."""
+    """Return the first record's actor, if the records are many and all fit its mailbox."""
     count = len(records)
     process = runtime.registry.get(records[0][m.ACTOR]) if count >= MANY else None
     if process is None:

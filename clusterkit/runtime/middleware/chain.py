@@ -47,7 +47,7 @@ def checked_middleware(middleware: object) -> tuple[Middleware, ...]:
     """Return the option `middleware`.
 
     Raises:
-        ConfigError: It is no list of instances of `Middleware` with plain methods.
+        ConfigError: It is not a list of `Middleware` instances with synchronous hooks.
     """
     if not isinstance(middleware, Iterable) or isinstance(middleware, str):
         raise ConfigError(f"middleware must be a list, not {middleware!r:.100}")
@@ -70,14 +70,14 @@ class MiddlewareChain:
 
     Args:
         runtime: The node's.
-        installed: What the program has given.
+        installed: The middleware that the program has configured.
 
     Attributes:
-        installed: The same, and what was added for all actors since.
+        installed: That middleware, and any that was added for all actors since.
         outgoing: The hooks for messages that this node sends.
         guards: The incoming hooks that may refuse a message.
         is_active: Whether any middleware sees incoming messages.
-        sees_all: Whether one is not sampled, and is for all actors.
+        sees_all: Whether an unsampled middleware sees the incoming messages of all actors.
         sampler: Decides what sampled middleware sees.
     """
 
@@ -94,7 +94,7 @@ class MiddlewareChain:
         return f"<MiddlewareChain {[type(each).__name__ for each in self.installed]}>"
 
     def add(self, middleware: Middleware, actor: str | None = None) -> None:
-        """Let the incoming side of one more middleware see one actor, or all."""
+        """Add a middleware for the incoming messages of one actor, or of all actors."""
         self.sampler.revoke()
         group = (
             self.installed if actor is None else self._of_actor.setdefault(actor, [])
@@ -208,12 +208,12 @@ class MiddlewareChain:
 
 
 def _only_observes(middleware: Middleware) -> bool:
-    """Return whether its incoming side is one of clusterkit's, which refuse nothing."""
+    """Return whether its `incoming` hook is built into clusterkit, and so refuses nothing."""
     return str(getattr(middleware.incoming, "__module__", "")).startswith("clusterkit.")
 
 
 def _hooks(middleware: list[Middleware], side: str) -> tuple[Hook, ...]:
-    """Return the methods for one side, of the middleware that has its own."""
+    """Return the method named `side` of each middleware that overrides it."""
     hooks = [getattr(each, side) for each in middleware]
     default = getattr(Middleware, side)
     return tuple(h for h in hooks if getattr(h, "__func__", h) is not default)

@@ -25,7 +25,7 @@ Hook: TypeAlias = "Callable[[Message], Any]"
 
 
 class Around:
-    """A context manager that runs hooks up to their `yield`, and at its end the rest.
+    """A context manager that runs hooks up to their `yield`, and resumes them on exit.
 
     Args:
         hooks: The outermost first.

@@ -1,4 +1,4 @@
-"""What metrics and traces share: the words for a handler, and how its message ends."""
+"""What metrics and traces share: the labels for a handler and for a message's outcome."""
 
 from __future__ import annotations
 
@@ -50,7 +50,8 @@ def when_settled(
 ) -> None:
     """Call `note` with the error of a message whose handler has just returned, or None.
 
-    That is at once, unless the message is a turn of a durable entity: its commit may fail.
+    `note` is called at once, unless a durable entity handles the message in a transaction,
+    whose commit may still fail.
     """
     turn = current_turn.get()
     if turn and turn.activation.turn is turn and turn.activation.name == message.actor:

@@ -1,8 +1,9 @@
 """Decides which messages sampled middleware sees.
 
-It sees the first messages of each handler in each window of time. After those, each one
-that it sees lets twice as many pass as the one before. A pass costs the message loop one
-look-up, where showing a message would take longer than handling it.
+It sees the first messages of each handler in each window of time. After those, the number of
+skipped messages doubles with each message that it sees, up to `MAX_PASSES`. A *pass* lets one
+message skip the middleware. It costs the message loop one look-up, whereas showing a message
+would take longer than handling it.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ NO_PASS: Final[Iterator[bool]] = iter(())
 
 WINDOW: Final = 0.1
 ALWAYS_SEEN: Final = 20
-"""Seconds of a window, and the messages of a handler in it that are all seen."""
+"""Seconds of a window, and how many messages of a handler are always seen in each window."""
 
 MAX_PASSES: Final = 2048
 
@@ -84,9 +85,10 @@ class Sampler:
             self.passes_of(message.type)[message.event] = repeat(True, sample.passes)  # noqa: FBT003
 
     def take_back(self, message: Message) -> None:
-        """Do not count a message as unseen that has passed, but is shown after all.
+        """Correct the count of unseen messages when a skipped message is shown after all.
 
-        If it was slow, it is reported already. Then the next report has one less.
+        A slow message may already have been reported as unseen. Then the next report counts
+        one less.
         """
         self._shown_late[message.type, message.event] += 1
 

@@ -81,7 +81,7 @@ def with_hint(error: BaseException, hint: str | None) -> str:
 
 
 def note_hint(error: BaseException, cls: object) -> None:
-    """Add the hint to an error that the program gets as it is, such as one of `init`."""
+    """Add the hint to an error that reaches the program unwrapped, such as one from `init`."""
     hint = hint_for(error, cls) if isinstance(cls, type) else None
     notes = getattr(error, "__notes__", ())
     # The error of a child passes through its supervisors, and has its hint by then.
@@ -100,7 +100,7 @@ def needs_trio(error: BaseException) -> bool:
 
 
 def _texts(error: BaseException) -> Iterator[str]:
-    """Yield the texts that an event loop may have written, also if a library wraps them."""
+    """Yield the texts of errors that an event loop may have raised, even of wrapped ones."""
     todo, seen = [error], set[int]()
     while todo:
         each = todo.pop()

@@ -45,7 +45,7 @@ class CrashMemory:
 
     Attributes:
         latest: The crashes by `group_of`, oldest first.
-        given_up: The last statistics of as many actors that were given up.
+        given_up: The last statistics of up to `MAX_ACTORS` actors that are no longer restarted.
     """
 
     def __init__(self) -> None:

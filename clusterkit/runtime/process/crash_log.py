@@ -41,7 +41,7 @@ def log_crash(
         event: The event that it was handling; None outside of calls and casts.
         error: The exception.
         hint: What may have caused it; by default what `hint_for` finds.
-        handler: The method that raised; None if that is the event.
+        handler: The method that raised; None if it has the name of the event.
     """
     fields = {
         "actor": loop.name,
@@ -63,7 +63,7 @@ def log_not_started(actor: str) -> None:
 def log_node_ended(loop: Loop, record: list[Any] | str, error: BaseException) -> None:
     """Log which handler ended the process, since Python is silent about `SystemExit`.
 
-    Does nothing if the error is no `SystemExit` and no group with one.
+    Does nothing if the error is neither a `SystemExit` nor a group that contains one.
 
     Args:
         loop: The actor.

@@ -22,7 +22,7 @@ CLEANUP_TIME: Final = 0.1
 
 
 async def free_name(holder: Process, name: str) -> None:
-    """Take a name from its holder if that is disowned; otherwise return at once.
+    """Take a name from a disowned actor; return at once if `holder` is not disowned.
 
     A holder that is slow to end goes on under a generated name. So its end does not
     fail the calls to its successor, and a shutdown still waits for it.
@@ -41,7 +41,7 @@ async def free_name(holder: Process, name: str) -> None:
 
 
 def _disowning(process: Process) -> StopRequest | None:
-    """Return the request to stop of a disowned actor: this one, or one above it."""
+    """Return the stop request that has disowned this actor or one of its supervisors."""
     if process.stop_request is not None and process.stop_request.is_disowned:
         return process.stop_request
     if isinstance(process, SupervisedProcess) and process.siblings is not None:

@@ -1,8 +1,8 @@
 """What the end of a run does to a mailbox, for an actor with `keep_casts=True`.
 
-Its queued casts wait for the next instance. They may be what has crashed the last one, so
-a crash by such a *kept* cast is not counted against the intensity, and fails no call.
-`core/restart_intensity.py` bounds these crashes.
+Its queued casts wait for the next instance. They may be what has crashed the previous
+instance, so a crash caused by such a *kept* cast is not counted against the restart
+intensity, and fails no call. `core/restart_intensity.py` bounds these crashes.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def is_counted_apart(loop: Loop, crash: BaseException | None) -> bool:
 
 
 def pause_after(loop: Loop, crash: BaseException | None) -> float | None:
-    """Count such an end; return the seconds until the restart, None if there is none.
+    """Count a crash by a kept cast or an outage; return the restart delay, None to give up.
 
     A kept cast never ends an actor for good: the other kept casts are dropped instead.
     """

@@ -2,13 +2,14 @@
 
 trio wants a task to close its scopes in the reverse order of their opening. But the node has
 scopes of its own around `init`, the message loop and `terminate`. So after each of these it
-takes the actor's scopes off the task, and puts them back inside the next one. Their tasks
-run on meanwhile. Their cancellation thus reaches only the actor's code, as a crash.
+takes the actor's scopes off the task, and puts them back inside its own next scope. The tasks
+in the actor's nurseries run on meanwhile. A cancellation of the actor's scopes thus reaches
+only the actor's code, as a crash.
 
 After a crash, `terminate` runs outside of these scopes, since they may be cancelled. It can
 still close them: trio lets a task close a scope that is marked as abandoned.
 
-trio has no public way to do that. If the private one fails its probe at import, the
+trio has no public API to move scopes. If the private API fails its probe at import, the
 scopes stay where they are, and `FAILED` says so.
 
 `timed_scopes` reads the same private records, to find the timers of a durable task.
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
 
 
 class OpenScopes:
-    """Takes the scopes off a task that it has opened since `innermost` returned `outer`."""
+    """Detaches the scopes that a task has opened since `innermost` returned `outer`."""
 
     def __init__(self, task: Any, outer: Any) -> None:
         self._task = task
@@ -55,7 +56,7 @@ class OpenScopes:
             self._statuses[-1].parent = task.parent_nursery._cancel_status
 
     def put_back(self) -> None:
-        """Make them the innermost scopes of the task."""
+        """Make the detached scopes the innermost scopes of the task."""
         self._task._child_nurseries.extend(self._nurseries)
         if self._statuses:
             self._statuses[-1].parent = self._task._cancel_status
@@ -83,7 +84,10 @@ class OpenScopes:
                     task._activate_cancel_status(status)
 
     def cause_of(self, crash: BaseException) -> BaseException:
-        """Return a crash, or what has cancelled the scopes if it is their cancellation."""
+        """Return the error that has cancelled the scopes if `crash` is a cancellation.
+
+        Without such an error, return a `RuntimeError`. Any other crash is returned unchanged.
+        """
         if not any(isinstance(one, trio.Cancelled) for one in leaves(crash)):
             return crash
         raised = [e for nursery in self._nurseries for e in nursery._pending_excs]
@@ -125,7 +129,7 @@ class _GuardedNurseries(list[Any]):
 
 
 async def _leave(reference: ref[Any], error: BaseException | None) -> Any:
-    """End the block of a nursery, but only in its task and its turn.
+    """End the block of a nursery, but only if it is the current task's innermost nursery.
 
     Anything else would corrupt trio's scheduler. The garbage collector tries it when it
     closes the generator of a forgotten context manager.
@@ -189,9 +193,10 @@ def in_scopes(loop: Loop) -> Iterator[None]:
 
 @contextmanager
 def _outside(scopes: OpenScopes, loop: Loop) -> Iterator[None]:
-    """Run `terminate` outside of the scopes; if one is cancelled, only for a while.
+    """Run `terminate` outside of the scopes; limit its time if a scope is cancelled.
 
-    The end of a client may wait for its task that has failed, and rely on the cancellation.
+    A client that `terminate` closes may wait for its own failed task, and rely on the scope's
+    cancellation to end that wait.
     """
     task, seconds = current_task(), loop.runtime.config.drain_timeout
     text = f"terminate was cut after {seconds:g} s, since a scope of the actor is cancelled"

@@ -13,22 +13,25 @@ TOLERANCE: Final = 0.2
 """Share by which two waits may differ, and still come from the same timeout."""
 
 JITTER: Final = 0.02
-"""Least share by which a call must outlast the others, to show a more patient caller."""
+"""Minimum share by which a call must outlast the others to prove a more patient caller."""
 
 PROOFS: Final = 6
-"""Calls that must be given up after the same wait. Those that end together count as one."""
+"""How many calls must be given up after the same wait to prove a timeout. Calls that end
+together count as one."""
 
 MOST: Final = 0.6
-"""Least share of that wait among recent cancellations. Users who leave at random stay below."""
+"""Minimum share of recent cancellations that must come after the same wait. Users who leave
+at random times do not reach this share."""
 
 DOUBT: Final = 30
-"""For how many times its wait a patient caller is remembered."""
+"""How long a more patient caller is remembered, as a multiple of its wait."""
 
 
 class Patience:
-    """How long callers wait, of those that have the same node, handler and timeout.
+    """How long the callers with the same node, handler and timeout wait for an answer.
 
-    They cannot be told apart. So it names a time only while none of them has waited longer.
+    These callers cannot be told apart. So `seconds` gives a time only while none of them has
+    waited longer.
     """
 
     def __init__(self) -> None:
@@ -44,7 +47,7 @@ class Patience:
         return self._longest if is_proven and is_recent and not is_doubted else inf
 
     def _outlasts(self, waited: float) -> bool:
-        """Return whether a wait is too long for a cancellation that is only read late."""
+        """Return whether a wait is too long to be explained by a late-read cancellation."""
         longest = self._longest
         jitter = JITTER * longest + 2 * (longest - self._mean)
         return waited - longest > min(jitter, 0.75 * TOLERANCE * longest)

@@ -1,8 +1,8 @@
 """The children of a supervisor: in which order they end, and begin again.
 
 A child that has crashed is restarted by its own task (`supervised`). That task asks here
-whether it is its turn, since others may have to end or to begin before it. Whatever
-changes that calls `proceed`, which lets the next child act. No step scans the children
+whether it is its turn, since others may have to end or to begin before it. Code that changes
+whose turn it is calls `proceed`, which lets the next child act. No step scans the children
 that it does not concern, so a child costs the same however many there are.
 """
 
@@ -77,7 +77,7 @@ class Children:
         return f"<Children {names or '(none)'}>"
 
     def have_ended(self) -> bool:
-        """Return whether all have ended, and no more can be added."""
+        """Return whether all children have ended, and no more can be added."""
         return self._have_ended
 
     async def settled(self) -> None:
@@ -122,7 +122,7 @@ class Children:
         return child in self._to_end.members
 
     def crashed(self, child: SupervisedProcess) -> None:
-        """Note that a child has crashed and will begin again, and others with it."""
+        """Note that a child has crashed and will restart, perhaps with its siblings."""
         if self._strategy == "one_for_one":
             return
         for other in reversed(self.members):
@@ -139,7 +139,7 @@ class Children:
         self.proceed()
 
     def ended(self, child: SupervisedProcess) -> None:
-        """Note that the run of a child has ended, so that no other waits for that."""
+        """Note that the run of a child has ended, so that no sibling waits for its end."""
         self._to_end.members.discard(child)
         self.proceed()
 
@@ -164,7 +164,7 @@ class Children:
         return is_next and not (self.are_ending or self._to_end.members)
 
     def proceed(self) -> None:
-        """Let the latest child end that has to, or else the oldest begin."""
+        """Stop the youngest child that must restart, or let the oldest stopped one begin."""
         if self.are_ending or self.supervisor.is_leaving:
             self._settled.unpark_all()
         if self.are_ending:
@@ -204,7 +204,8 @@ class Children:
     async def hurry(self, until: float) -> None:
         """Ask all children to stop by a time, however long `end` waits for one of them.
 
-        The supervisor gets the first notice, for the messages that may still need them.
+        The supervisor first gets time to handle its messages, which may still need the
+        children.
         """
         machine = self.supervisor.runtime.shutdown
         self._notices = notices = trio.Event()
@@ -221,7 +222,7 @@ class Children:
             notices.set()
 
     def limit(self, until: float) -> None:
-        """Cancel the children that are ending for good, if they still run at a time."""
+        """Cancel the children that are ending for good, if they still run at `until`."""
         self._ends_at = min(self._ends_at, until)
         for child in self.members:
             if child.stop_request is not None:

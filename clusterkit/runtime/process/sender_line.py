@@ -3,8 +3,9 @@
 Only the first cast waits for the room, and for its deadline. The others wait for their turn,
 so a long line costs no more for each cast than a short one.
 
-Handlers and other code take turns, and each go oldest first. In one plain order, a handler
-would stand behind all requests of a spike, and its actor would answer nobody meanwhile.
+Casts from handlers alternate with casts from other code, oldest first within each group. In a
+single FIFO queue, a handler would stand behind all requests of a spike, and its actor would
+answer nobody meanwhile.
 """
 
 from __future__ import annotations
@@ -71,12 +72,12 @@ class SenderLine:
         self._behind[is_handler][cast] = place
 
     def turn_of(self, cast: WaitingCast) -> trio.Event | None:
-        """Return what a cast waits for until it is the first; None if it is."""
+        """Return the event that tells a cast that it is first; None if it already is."""
         place = self._behind[0].get(cast) or self._behind[1].get(cast)
         return place.turn if place else None
 
     def leave(self, cast: WaitingCast, error: object) -> None:
-        """Take a cast out, if it is still here. Without an `error` it was queued."""
+        """Remove a cast if it is still in the line. No `error` means that it was queued."""
         if cast.line is not self:
             return
         cast.line = None

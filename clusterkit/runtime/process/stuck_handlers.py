@@ -47,7 +47,8 @@ YIELD_EVERY: Final = 256
 """Busy actors after which a sweep lets other tasks run."""
 
 MAX_LINES: Final = 20
-"""Handlers that one sweep names. If a server hangs, thousands of entities may wait."""
+"""The most handlers that one sweep logs by name. If a server hangs, thousands of entities may
+wait."""
 
 
 class _Sighting:
@@ -55,7 +56,7 @@ class _Sighting:
 
     Attributes:
         waits: What a concurrent handler waited for; a serial one has none.
-        sweeps: Later sweeps that have seen the same. They stand for the time, so a
+        sweeps: How many later sweeps have found it unchanged. Time is counted in sweeps, so a
             process that was frozen raises no alarm when it goes on.
     """
 

@@ -36,8 +36,8 @@ R = TypeVar("R")
 logger = logging.getLogger("clusterkit.actors")
 
 HANDLER_SHARE: Final = 0.8
-"""Share of the time to end in which the present handler may finish, and then the
-children. The rest is for `terminate`."""
+"""Share of an actor's time limit for stopping in which its current handler, and then its
+children, may finish. The rest is for `terminate`."""
 
 
 class SupervisedProcess(Process):
@@ -160,14 +160,14 @@ class SupervisedProcess(Process):
             self.exit("shutdown")
 
     def limit(self, until: float) -> None:
-        """Cancel the actor if it still runs at a time, and first its children."""
+        """Cancel the actor if it still runs at `until`; cancel its children earlier."""
         if until < self._ends_at:
             self._ends_at = until
             self._scope.deadline = until if self._terminates else _share_of(until)
             self._limit_children(_share_of(until))
 
     def _limit_children(self, until: float) -> None:
-        """Cancel the children at a time, and ask all of them to stop well before it."""
+        """Cancel the children at `until`, and ask all of them to stop well before then."""
         if self.children is not None and not self.children.have_ended():
             self.children.limit(until)
             self.runtime.spawn(self.children.hurry, _share_of(until), name=self.name)
@@ -186,7 +186,7 @@ class SupervisedProcess(Process):
             await self.children.hurry(until)
 
     def apart_from(self, task: trio.lowlevel.Task) -> list[Process]:
-        """Return the largest parts of its tree that can stop while a task goes on."""
+        """Return the largest supervision subtrees that can stop while `task` keeps running."""
         if (whole := super().apart_from(task)) or self.children is None:
             return whole
         latest_first = reversed(self.children.members)
@@ -211,11 +211,11 @@ class SupervisedProcess(Process):
         return reason
 
     def handle_messages(self) -> Coroutine[Any, Any, str]:
-        """Handle messages as `Loop` does, until the time to end is over."""
+        """Handle messages as `Loop` does, within the actor's time limit for stopping."""
         return self._within_limit(super().handle_messages())
 
     async def _within_limit(self, step: Awaitable[R]) -> R | str:
-        """Run a step of the actor, until the time to end is over.
+        """Run a step of the actor, within its time limit for stopping.
 
         Returns:
             What the step returns, or why the run ends if the step was cancelled.
@@ -354,7 +354,7 @@ def _share_of(until: float) -> float:
     """Return when the handler and the children of an actor have to end.
 
     Args:
-        until: When the actor has to.
+        until: When the actor itself has to end.
     """
     now = trio.current_time()
     return now + HANDLER_SHARE * max(until - now, 0.0)

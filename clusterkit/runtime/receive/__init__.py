@@ -4,5 +4,6 @@ The link acknowledges each record that it passes on, and this node is responsibl
 from then on. So nothing here blocks or raises: a record is delivered, answered with a
 refusal, or counted as dropped.
 
-An ending node first shows each call and cast to the door, in `runtime/shutdown/`.
+During a shutdown, each call and cast first goes to the door, which keeps new work out; see
+`runtime/shutdown/`.
 """

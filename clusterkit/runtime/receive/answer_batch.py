@@ -5,7 +5,8 @@ calls open, an answer only wakes the writer, which runs after the actors that ar
 An answer never waits for a handler that awaits something.
 
 Nothing can interrupt a handler that computes or blocks. So answers leave before the next
-actor runs if they have waited for `LINGER`, or if its handler has delayed them before.
+actor runs if they have waited for `LINGER`, or if that actor's handler has delayed answers
+before.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class AnswerBatch:
         return f"<AnswerBatch peers={len(self.peers)} slow={len(self._slow)}>"
 
     def send_soon(self, peer: Origin) -> None:
-        """Send a queued answer; at once if no other call of its peer may add to it."""
+        """Send a queued answer; at once if no other answer to its peer may share the frame."""
         peers = self.peers
         if peers or self._running is not None:
             self._end_slice(self._now())
@@ -75,7 +76,7 @@ class AnswerBatch:
                 self._send_all()
 
     def skip_slice(self) -> None:
-        """Learn nothing from this slice, since its handler has to wait for admission."""
+        """Do not time the handler of this slice, since it has to wait for admission."""
         self._running = None
 
     def _end_slice(self, now: float) -> None:

@@ -23,7 +23,7 @@ def hold(runtime: Runtime, envelope: Envelope, turn: HeldTurn) -> Wait | None:
 
     Raises:
         NotSaved: An earlier turn has failed, so the message is not sent.
-        CallTimeout: The time of a call is over.
+        CallTimeout: The call's deadline has passed.
     """
     deadline = envelope.deadline if envelope.kind == m.CALL else inf
     try:
@@ -66,6 +66,6 @@ def _send_deferred(runtime: Runtime, envelope: Envelope) -> None:
         runtime.outbound.try_send(envelope)
     except Exception as error:  # noqa: BLE001 - its sender has gone on; middleware may raise
         actor = envelope.actor
-        if not isinstance(error, NoSuchActor):  # that one is counted
+        if not isinstance(error, NoSuchActor):  # that error is counted already
             runtime.inbound.report_undelivered(envelope.node, actor, 1)
         runtime.drop_counts.log_cast(actor, envelope.event, runtime.name, error)

@@ -1,14 +1,15 @@
 """How a node shuts down: its phases, its deadlines, and what becomes of each message.
 
 A node that ends should lose no work that it has accepted. It must also end in time, before
-its process manager kills it, although any handler may hang. It guesses neither its pace nor
-whether it will be back: it works for as long as it may, and then gives back what is left.
+its process manager kills it, although any handler may hang. It does not guess how fast its
+handlers are, or whether it will restart: it works for as long as it may, and then gives back
+what is left.
 
 **`FINISHING`** ends each part while the parts that it needs still run.
 
 1. The node announces its end, so that others send new work elsewhere. If no other node
-   could take the work of its tasks, it waits for these first.
-2. Jobs, tasks with a grace and the handlers of channels finish. They may need any actor.
+   could take the work of its tasks, it waits for these tasks first.
+2. Jobs, tasks with a grace period and the handlers of channels finish. They may need any actor.
 3. Entities are *handed over* to their next hosts, and the ring's hooks finish.
 
 **`CLOSING` and `QUIETING`** let the handlers finish.
@@ -17,7 +18,8 @@ whether it will be back: it works for as long as it may, and then gives back wha
    is no handler. An actor cannot simply empty its mailbox and stop, since others may still
    cast to it. So all run until no handler is queued or at work, which is *quiescence*.
 
-**`STOPPING` and `LEAVING`** have `drain_timeout`, but the whole shutdown at most 1.5 times that.
+**`STOPPING` and `LEAVING`** get `drain_timeout`, but the whole shutdown gets at most 1.5
+times `drain_timeout`.
 
 5. The entities that no other host takes stop.
 6. The actors stop, the last one started first; then the entities that they have started.

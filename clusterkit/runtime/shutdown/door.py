@@ -103,9 +103,10 @@ class Door:
                 process.resume()  # as its stop would
 
     def end_notice(self, process: Process) -> bool:
-        """Clear what delays an actor that has outlasted its notice; return if it gets another.
+        """Clear what delays an actor that is late to stop; return whether it gets more time.
 
-        It gets another if it may now end soon, since it may need the actors after it.
+        The actor gets another notice (time to stop) if it may now end soon, since it may need
+        the actors that stop after it.
         """
         if not self.is_closed:
             return False
@@ -125,7 +126,7 @@ class Door:
     # Messages from peers.
 
     def holds(self, process: Process, peer: Peer, record: Record, size: int) -> bool:
-        """Carry out the fate of a peer's message; return whether it stays outside."""
+        """Apply `fate` to a peer's message; return whether it stays out of the mailbox."""
         runtime, name, is_cast = self._runtime, process.name, record[m.KIND] == m.CAST
         earlier: Fate = "hold" if peer in self._barred.get(name, ()) else "admit"
         if self._restart_casts.has_returned(name, peer):
@@ -161,7 +162,7 @@ class Door:
         return "open" if self._actor(process).takes(record, peer) else "working"
 
     def note_entities(self, stage: Literal["stopping", "stopped"]) -> None:
-        """Note how far the entities that were not handed over have come.
+        """Note whether the entities that were not handed over are stopping or have stopped.
 
         While they are stopping, only peers that also shut down reach them, to finish their work.
         """
@@ -185,7 +186,7 @@ class Door:
         return held == self._actor(process).deferred or self._answers_awaited(peer) > 0
 
     def _answers_awaited(self, peer: Peer) -> int:
-        """Return for how many answers of a peer the handlers of busy actors wait.
+        """Return how many answers the handlers of busy actors await from a peer.
 
         The peer may need to call back, or to cast, before it can answer.
         """
@@ -282,7 +283,7 @@ class Door:
         return p, p.mailbox.load, self._actor(p).deferred, id(p.current)
 
     def return_backlog(self, process: Process, why: Why, *, is_last: bool) -> None:
-        """Return the casts that wait for an actor, unless it may still need or take them."""
+        """Send an actor's waiting casts back, unless it may still need or take them."""
         runtime, handlers = self._runtime, process.running_concurrently
         is_moving = runtime.router.owner(process.name) not in (None, runtime.name)
         if is_moving and not is_last:
@@ -311,7 +312,7 @@ class Door:
         return None
 
     def admit_next(self, process: Process) -> bool:
-        """Let an actor begin a deferred cast if it has no other; return whether it had some."""
+        """Queue a deferred cast if the actor is between casts; return False if it has none."""
         if not ((actor := self._actors.get(process)) and actor.deferred):
             return False
         if actor.is_between_casts():

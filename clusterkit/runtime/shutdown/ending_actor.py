@@ -80,7 +80,7 @@ class EndingActor:
         return ends_too or self.serves_terminate() or self.awaits_message(cast[m.EVENT])
 
     def serves_terminate(self) -> bool:
-        """Return whether it could handle what a running `terminate` waits for."""
+        """Return whether this actor could handle what a running `terminate` waits for."""
         goes_on = self.process.stop_request is None and self.process.ended is None
         return goes_on and bool(self._terminating)
 
@@ -104,7 +104,7 @@ class EndingActor:
         return bool(self.promises or has_casts or self.process.has_open_calls())
 
     def is_cut_off(self) -> bool:
-        """Return whether it is late and gets no more new work.
+        """Return whether the actor is late to stop and gets no more new work.
 
         That work could cast to actors that have stopped meanwhile.
         """

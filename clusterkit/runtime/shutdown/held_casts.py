@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class HeldCasts:
-    """Holds casts, and chokes a peer that has sent a window of them.
+    """Holds casts, and chokes a peer that has sent a flow-control window of them.
 
     Attributes:
         items: The casts by actor, oldest first.
@@ -54,7 +54,7 @@ class HeldCasts:
         return True
 
     async def _repeat_chokes(self, actor: str, choked: dict[Peer, Excess]) -> None:
-        """Keep the senders waiting. The start or the end of the node limits that."""
+        """Keep the senders waiting. The node's start or shutdown limits the wait."""
         while True:
             await trio.sleep(self._runtime.room_waits.interval)
             if self.choked.get(actor) is not choked:

@@ -34,7 +34,8 @@ if TYPE_CHECKING:
     from clusterkit.runtime.shutdown.door import Door
 
 POLL: Final = 0.05
-"""Seconds between two looks at what the door holds, and more for each 1,000 busy actors."""
+"""Seconds between two checks of what the door holds. Each 1,000 busy actors add as much
+again."""
 
 
 class ShutdownMachine:
@@ -43,7 +44,8 @@ class ShutdownMachine:
     Attributes:
         times: The deadlines.
         urgent_at: When handlers stop waiting for the restart of another node.
-        callers: The tasks that wait for the shutdown. It cannot wait for their actors.
+        callers: The tasks that wait for the shutdown. The shutdown cannot wait for the actors
+            that own them.
         overdue: Finds the handlers that hang.
     """
 
@@ -65,7 +67,7 @@ class ShutdownMachine:
         return self._wait or self._reached
 
     def begin(self, began: float, timeout: float | None) -> None:
-        """Enter `FINISHING` with a new timetable; again after a wait for tasks."""
+        """Enter `FINISHING` with a new timetable; called again after a wait for tasks."""
         runtime = self._runtime
         self._reached = max(self._reached, Phase.FINISHING)
         self.times = times = StopTimetable(began, runtime.config.drain_timeout, timeout)
@@ -142,7 +144,7 @@ class ShutdownMachine:
             await self._change.wait()
 
     async def stop_actors(self) -> None:
-        """Stop the application's actors, the one that was started last first.
+        """Stop the application's actors, in the reverse order of their starts.
 
         Those that still run at `cuts_at` are cut. An actor that has called for the
         shutdown is asked to stop, but not waited for.
@@ -174,7 +176,7 @@ class ShutdownMachine:
 
         Args:
             actors: In the order in which they stop.
-            until: By then all have been asked to stop, but for the timetable's `delay`.
+            until: All actors are asked to stop by this time plus the timetable's `delay`.
         """
         now = self._runtime.now
         for process in actors:
@@ -216,7 +218,7 @@ class ShutdownMachine:
 
     @contextmanager
     def _alarm(self, at: float, function: Callable[[], object]) -> Iterator[None]:
-        """Call a function if the block outlasts a deadline of the stop, and the `delay`."""
+        """Call a function if the block still runs at `at` plus the timetable's `delay`."""
         timers, now = self._runtime.timers, self._runtime.now
         timer: Timer
 

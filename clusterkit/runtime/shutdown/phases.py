@@ -23,13 +23,13 @@ class Phase(IntEnum):
     CLOSING = 2
     """The door closes, and the peers are told. Casts can go back from now on."""
     QUIETING = 3
-    """It waits until no handler is queued or at work; again before each actor stops."""
+    """The node waits until no handler is queued or running; again before each actor stops."""
     STALLED = 4
-    """That wait sees no advance. A handler may await an event that a timer or a task sets."""
+    """`QUIETING` makes no progress. A handler may await an event that a timer or task sets."""
     STOPPING = 5
-    """The entities that it has kept stop, or one of the actors does."""
+    """The node stops the entities that were not handed over, or one of its actors."""
     LEAVING = 6
-    """All actors have ended or are cut. It leaves the ring, and closes its links."""
+    """All actors have ended or are cut. The node leaves the ring, and closes its links."""
 
 
 Fate = Literal["admit", "hold", "return", "refuse"]
@@ -60,10 +60,10 @@ def fate(phase: Phase, sort: Sort, receiver: Receiver, earlier: Fate = "admit") 
     peer's casts. A stranded cast enters, unless it would overtake casts that have gone back.
 
     Args:
-        phase: That of the node.
-        sort: What it is.
+        phase: The node's shutdown phase.
+        sort: The sort of message.
         receiver: The state of its receiver.
-        earlier: The fate of the peer's earlier casts to that receiver. It must not
+        earlier: The fate of the peer's earlier casts to that receiver. The message must not
             overtake them.
     """
     if phase < Phase.CLOSING:

@@ -54,7 +54,8 @@ class RestartCasts:
         self.kept = HeldCasts(runtime)
         self._returned: set[tuple[str, Peer]] = set()
         self._leaves: Collection[str] | None = None  # None until all actors have ended
-        # The conversation in which each peer was told of that, and the record's number.
+        # The conversation in which each peer was told that all actors have ended, and the
+        # record's number.
         self._announced: dict[Peer, tuple[Outgoing, int]] = {}
 
     def take(self, peer: Peer, record: Record, size: int) -> bool:
@@ -81,7 +82,7 @@ class RestartCasts:
             self.keep()
 
     def announce_restart(self, peer: Peer) -> None:
-        """Tell a node that it has run before, which it cannot know without a state file."""
+        """Tell a peer that it has restarted, which it cannot know without a state file."""
         peer.post(self._runtime.encode([m.UNCHOKE, ALL]), m.UNCHOKE, None)
 
     async def _expire(self) -> None:
@@ -112,7 +113,7 @@ class RestartCasts:
         return peer.ending is not None or peer.name in self._runtime.absent
 
     def return_backlog(self, process: Process, why: Why) -> None:
-        """Return the queued casts of a running actor, and refuse the calls behind them."""
+        """Send back a running actor's queued casts, and refuse the calls behind them."""
         runtime, actor = self._runtime, process.name
 
         def goes_back(item: Item) -> bool:
@@ -130,7 +131,7 @@ class RestartCasts:
         process.release_senders()
 
     def return_queued(self, process: Process, why: Why = "stopped") -> None:
-        """Return the casts that still wait for an instance that ends in a shutdown.
+        """Send back the casts that still wait for an instance that ends in a shutdown.
 
         If its start has failed, keep them for another start, or return them later.
         """
@@ -156,7 +157,7 @@ class RestartCasts:
             process.mailbox.put(item)
 
     def finish(self, leaves: Collection[str]) -> list[Process]:
-        """Return the casts of actors that were cut off; tell all peers to send no more.
+        """Send back the casts of actors that were cut off; tell all peers to send no more.
 
         Args:
             leaves: The members whose ring this node is about to leave.
@@ -179,7 +180,8 @@ class RestartCasts:
         """Tell a connected peer that the node stops its actors, or that all have ended.
 
         The link's drain waits for the acknowledgement. Only casts that a broken connection
-        had lost can follow that. A client that is paused would only delay the drain.
+        had lost can arrive after the acknowledgement. A client that is paused would only
+        delay the drain.
         """
         runtime, is_client = self._runtime, peer.role != "member"
         if not self._is_returning or peer.connection is None:
@@ -196,9 +198,9 @@ class RestartCasts:
         self._announced[peer] = outgoing, outgoing.sent + len(peer.outbox.control)
 
     async def wait_delivered(self) -> None:
-        """Wait until the peers have this node's casts and their own, and send no more.
+        """Wait until peers have the casts that this node sent or returned, and send no more.
 
-        They close their links to a node that has left the ring, unless they hold casts.
+        Peers close their links to a node that has left the ring, unless they hold casts.
         """
         while owed := [*filter(self._is_owed, self._announced)]:
             for peer in owed:

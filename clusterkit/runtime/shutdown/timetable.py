@@ -1,7 +1,7 @@
 """The timetable of a shutdown: each deadline, in the order in which the node meets them.
 
-It reads no clock. Its shares are tuning. The seconds in the comments are those of the
-package's timeline: `drain_timeout` is 10 s, and the actors begin to stop at 9 s.
+It reads no clock. Its fractions are tuning parameters. The seconds in the comments are those
+of the package's timeline: `drain_timeout` is 10 s, and the actors begin to stop at 9 s.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from math import inf
 from typing import Final
 
 STOPPED_BY: Final = 1.5
-"""The longest shutdown, in times `drain_timeout`."""
+"""The longest shutdown, as a multiple of `drain_timeout`."""
 
 LAST_WRITES: Final = 0.25
-"""Share of `drain_timeout` that the writes to a store get after that."""
+"""Share of `drain_timeout` that the writes to a store get after the shutdown."""
 
 RING_SHARE: Final = 0.25
 """Share of a shutdown's `seconds` for meetings and hooks, and again for leaving the ring."""
@@ -37,16 +37,16 @@ class StopTimetable:
     """The deadlines of one shutdown.
 
     Args:
-        began: Its beginning, put off by the wait for tasks.
+        began: When the shutdown began, postponed by the wait for tasks.
         usual: The node's `drain_timeout`.
         timeout: Seconds for the whole shutdown, if the program gives them.
 
     Attributes:
         seconds: That timeout, or else `drain_timeout`.
         announced_by: Neighbours have acknowledged that the node ends.
-        watches_at: What is at work from now until `finished_by` is overdue.
+        watches_at: A handler or `init` that runs from this time until `finished_by` is overdue.
         returns_at: Jobs are cancelled, and the backlogs from peers go back. Others can do
-            that work, and what has begun needs the rest of the time.
+            that work, and the work that has begun here needs the rest of the time.
         finished_by: The actors begin to stop, even with work. So if one actor's handler hangs,
             the others can still run a quick `terminate` within `drain_timeout`.
         quiet_by: The waits for quiescence end.
@@ -74,11 +74,11 @@ class StopTimetable:
     # FINISHING
 
     def moved_by(self, now: float) -> float:
-        """Return when the handlers of channels have ended, and the entities have moved."""
+        """Return the deadline for the handlers of channels to end, and for entities to move."""
         return max(self.returns_at, halfway(now, self.finished_by))
 
     def met_by(self, now: float) -> float:
-        """Return when the ring's meetings and hooks have ended."""
+        """Return the deadline for the ring's meetings and hooks."""
         return min(now + self.seconds * RING_SHARE, halfway(now, self.stopped_by))
 
     # QUIETING
@@ -86,7 +86,8 @@ class StopTimetable:
     def urgent_at(self, closed_at: float) -> float:
         """Return when handlers behind the door stop waiting for another node's restart.
 
-        The casts behind them need the rest of the time, also if that node never returns.
+        The casts queued behind those handlers need the rest of the time, even if that node
+        never returns.
         """
         return min(closed_at + self.seconds * 0.2, self.returns_at)  # 2 s
 
@@ -97,7 +98,7 @@ class StopTimetable:
     # STOPPING
 
     def kept_entities_by(self, now: float) -> float:
-        """Return when the entities that no other host takes have stopped."""
+        """Return the deadline for stopping the entities that no other host takes."""
         return halfway(now, self.stopped_by)
 
     def begin_stop(self, now: float) -> None:
@@ -109,7 +110,7 @@ class StopTimetable:
         self._spare = self.stopped_by - end if self.stopped_by > end else 0.0
 
     def note_wait(self, began: float, now: float) -> None:
-        """Put the stop off by a wait for quiescence."""
+        """Add the duration of a wait for quiescence to `delay`, as far as time is spare."""
         self.delay = min(self.delay + now - began, self._spare)
 
     def children_at(self, now: float, until: float) -> float:

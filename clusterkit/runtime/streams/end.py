@@ -222,8 +222,7 @@ class StreamEnd:
         """Wait until there is a chunk to take; return False at the end."""
         inflow = self.inflow
         while not inflow.chunks:
-            # An error that the sender has given comes before what ended the stream
-            # later.
+            # An error from the sender takes precedence over whatever ended the stream later.
             failure = inflow.error or self.failure
             if failure is not None:
                 raise failure.with_traceback(None)

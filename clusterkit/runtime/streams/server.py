@@ -1,7 +1,7 @@
 """The handler's end of a stream.
 
 A request to open a stream (Open) is queued in the mailbox like a call. When the actor
-takes it, the handler starts beside the others, and the caller receives credit to send.
+takes it, the handler starts as a concurrent handler, and the caller receives credit to send.
 The record of the request carries the handler's end, so both are forgotten together.
 """
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.watch.watcher import Watcher
 
 MAX_MESSAGE: Final = 64 * 1024
-"""Bytes of a message to the host, unless `max_message` is less or one item has more."""
+"""Most bytes of a message to the host, unless `max_message` is less or one item is larger."""
 
 OVERHEAD: Final = 48
 """Most bytes that an item takes without its texts. A character takes up to 4 more."""

@@ -1,4 +1,4 @@
-"""Runs the tasks of any actor. `sagas` adds what is stored.
+"""Runs the tasks of any actor. `sagas` adds the storage of durable tasks.
 
 A task runs beside the actor's messages, and belongs to one instance, with which it ends.
 It has the actor to itself only in `run.turn()`, which the mailbox treats as one message.

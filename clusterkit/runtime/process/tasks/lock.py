@@ -8,7 +8,7 @@ from clusterkit.actors.tasks.methods import current_run
 
 
 class TaskLock:
-    """Is among the `locks` of the current task's `Run`, if any, during a `with` block.
+    """Adds itself to the `locks` of the current task's `Run`, if any, for a `with` block.
 
     Attributes:
         options: Names the lock or semaphore.
