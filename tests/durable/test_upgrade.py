@@ -266,8 +266,8 @@ class Deployment:
                 key, line = request["lines"][0]
                 assert books[key]["journal"][request["answer"] - 1] == line
         for key in PROBES[:4]:
-            span = books[key]["last_due"] - books[key]["first_due"]
-            assert books[key]["periods"] == round(span) + 1
+            ticks = await self.client.call(f"account/{key}", "books")
+            assert ticks["periods"] == round(ticks["last_due"] - ticks["first_due"]) + 1
         sales = [line for (line,) in self.query("select line from sales")]
         assert sorted(sales) == sorted(r["sells"] for r in requests if "sells" in r)
         entries = "select key, array_agg(convert_from(data, 'UTF8') order by number)"
