@@ -2,7 +2,7 @@
 
 A *handshake* proves the cookie, and begins a *session*. A session packs *records*, the
 messages between nodes, into signed *frames*. The caller passes in the bytes, the time and
-random numbers. docs/reference/wire-protocol.md is the specification, and `net/link.py`
+random numbers. docs/internals/wire-protocol.md is the specification, and `net/link.py`
 explains how sessions follow each other.
 
 A frame's length and signature are checked before it is decoded. A value that cannot be

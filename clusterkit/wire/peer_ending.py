@@ -1,7 +1,7 @@
 """What a node that shuts down has told a sender: which of its actors have ended.
 
 It returns the casts for them in Refused records, and last sends a Choke for `ALL`. The
-rules are in docs/reference/wire-protocol.md, section 8.4.
+rules are in docs/internals/wire-protocol.md, section 8.4.
 """
 
 from __future__ import annotations

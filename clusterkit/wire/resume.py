@@ -2,7 +2,7 @@
 
 This module keeps the unacknowledged records, and settles both conversations in a
 handshake. Either one resumes exactly where it was, or it closes and each of its records is
-accounted for. `net/link.py` explains the model, and docs/reference/wire-protocol.md has the
+accounted for. `net/link.py` explains the model, and docs/internals/wire-protocol.md has the
 rules in section 6.
 """
 

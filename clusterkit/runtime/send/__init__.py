@@ -1,6 +1,6 @@
 """The way out: calls, casts and streams from this node to any actor.
 
-docs/explanation/architecture.md follows a remote call. Other messages differ like this:
+docs/internals/architecture.md follows a remote call. Other messages differ like this:
 
 - A message to an actor of this node is not encoded, and goes straight to its mailbox.
 - A cast has no pending call and no reply. It may also wait for a full mailbox, or for a
