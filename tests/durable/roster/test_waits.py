@@ -264,3 +264,24 @@ async def test_the_smaller_side_resumes_the_sagas_that_only_it_knows(sim):
     await trio.sleep(3)
     sim.partition(["c"])
     await eventually(lambda: done == keys, 180)
+
+
+# An outage during a wait.
+
+
+@Promise("healthy-host-keeps-tasks")
+@once
+async def test_the_silences_before_and_after_an_outage_do_not_add_up(sim):
+    app, store = Exports(attempts=5), sim.store(STORE)
+    await app.begin(await sim.start("a", **app.options))
+    await sim.start("b", cookie=WRONG_COOKIE, **app.options)
+    await trio.sleep(5)
+    store.down("a")  # the outage begins earlier for a, and ends later
+    await trio.sleep(4.5)
+    store.down("b")
+    await trio.sleep(10)
+    store.up("b")
+    await trio.sleep(4)
+    store.up("a")
+    await trio.sleep(10)
+    assert not app.restarted()

@@ -98,6 +98,17 @@ async def test_a_killed_process_loses_its_task_at_once_which_keeps_its_place(sho
     assert shop.begun() == ["long", 0, "long", 1]
 
 
+@Promise("django-task-survives")
+@in_shop
+async def test_a_killed_attempt_does_not_count_at_the_next_failure(shop):
+    await shop.busy_host_and_idle_one({"max_attempts": 2})
+    await shop.sim.crash("one")
+    shop.errors["long"] = OSError
+    shop.release("long")
+    assert await shop.finish() == {"FAILED": 1}
+    assert shop.places("long") == ["one", "two", "two"]
+
+
 @in_shop
 async def test_a_stopping_host_frees_the_task_of_its_former_run(shop):
     await shop.busy_host_and_idle_one()
