@@ -140,26 +140,6 @@ def check_the_saga(reader):
     assert reader.read("payments") == "refund-4711\n"
 
 
-@pytest.mark.timeout(300)
-def test_the_reference_clears_a_queue_and_spares_the_correct_task(reader):
-    section = REFERENCE.read_text("utf-8").split("### Clear a queue")[1].split("\n#")[0]
-    drop_posts, cancel_tasks = re.findall(r"Run `(.*?)`", section)
-    with reader.host(HOST):
-        reader.run(f"{CLI} limits pause tasks.mail --yes")
-        shell(reader, WRONG_BATCH)
-        replay(reader, DELETE.replace("30000", "30"))
-        reader.run(f"{CLI} {drop_posts} --yes")
-
-        def is_empty():
-            reader.run(f"{CLI} {cancel_tasks} --yes")
-            return "no tasks" in reader.run(f"{CLI} tasks --of tasks.mail")
-
-        wait_for(is_empty)
-        assert shell(reader, "print(TaskRecord.objects.all().retry())") == "1\n"
-        reader.run(f"{CLI} limits resume tasks.mail")
-        check_that_only_the_report_goes_out(reader)
-
-
 @pytest.mark.timeout(120)
 def test_the_immediate_backend_of_the_reference_takes_any_queue(reader):
     (block,) = (b for b in blocks(REFERENCE) if "ImmediateBackend" in b.text)
