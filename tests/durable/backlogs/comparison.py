@@ -23,7 +23,7 @@ from tests.core.casts.world import say
 from tests.releases import RELEASES
 
 from .draw import Backlog, draw
-from .laws import breaches, figures_of, is_meant
+from .laws import breaches, figures_of
 from .world import play
 
 SCHEDULES = 3
@@ -59,7 +59,7 @@ class Comparison:
                     return [(k, f"{t} ({where}, schedule +{number})") for k, t in found]
             here.append(figures_of(other, ours))
             there.append(figures_of(other, theirs))
-            worse = _worse_figures(backlog, _means(here), _means(there), release)
+            worse = _worse_figures(_means(here), _means(there), release)
             if not worse and not number:
                 break
         return worse
@@ -89,12 +89,11 @@ def _means(runs):
     }
 
 
-def _worse_figures(backlog, ours, theirs, release):
+def _worse_figures(ours, theirs, release):
     return [
         (now.kind, f"{now.value:.0f} {name}, and {old.value:.0f} on {release}")
         for name, now in ours.items()
         if now.is_worse_than(old := theirs[name])
-        and not is_meant(backlog, now, release)
     ]
 
 

@@ -26,7 +26,6 @@ class Figure(NamedTuple):
     value: float
     factor: float
     slack: float
-    probe: object = None
 
     def is_worse_than(self, other):
         return self.value > self.factor * other.value + self.slack
@@ -51,7 +50,7 @@ def figures_of(backlog, record):
     delay = 1 + (backlog.scaled_batch(128) + 12) * backlog.cost
     page = backlog.scaled(1000)
     figures = {
-        f"seconds for {probe}": Figure("wait", max(waits), 1.25, delay, probe)
+        f"seconds for {probe}": Figure("wait", max(waits), 1.25, delay)
         for probe in backlog.probes
         for waits in [record.waits(probe)]
     }
@@ -62,27 +61,3 @@ def figures_of(backlog, record):
         "loaded entities": Figure("memory", record.entities, 1.1, page),
         "unfinished tasks": Figure("memory", record.tasks, 1.1, page),
     }
-
-
-# The meant differences. Each is a limit that `docs/reference/capacity.md` states.
-
-
-def memory_under_limit_keys(backlog, figure, _release):
-    """A limit is fair only to loaded jobs, so a backlog with limit keys is loaded whole."""
-    return figure.kind == "memory" and backlog.limit == "tenant keys"
-
-
-def new_job_behind_its_own_limit_key(backlog, figure, release):
-    """The steps of one limit key keep their order. 0.8.0 left most of them in the store."""
-    is_new = figure.probe and figure.probe.role == "new"
-    return is_new and backlog.limit == "tenant keys" and release == "0.8.0"
-
-
-MEANT = (
-    memory_under_limit_keys,
-    new_job_behind_its_own_limit_key,
-)
-
-
-def is_meant(backlog, figure, release):
-    return any(describes(backlog, figure, release) for describes in MEANT)

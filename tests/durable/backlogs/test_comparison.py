@@ -1,4 +1,4 @@
-"""The comparison notices lost work, later jobs and more memory, and ignores the meant ones."""
+"""The comparison notices lost work, later jobs and more memory."""
 
 from dataclasses import replace
 from unittest.mock import patch
@@ -21,26 +21,21 @@ def record_of(wait=1.0, **fields):
 
 
 @pytest.mark.parametrize(
-    ("ours", "limit", "release", "kinds"),
+    ("ours", "limit", "kinds"),
     [
-        (record_of(2), "tenant keys", "0.9.0", []),
-        (record_of(90), "tenant keys", "0.9.0", ["wait"]),
-        (record_of(90), "no keys", "0.8.0", ["wait"]),
-        (record_of(entities=99), "no keys", "0.8.0", ["memory"]),
-        (record_of(tasks=99), "tenant keys", "0.8.0", []),
-        (
-            record_of(runs=[(1, "urgent"), (200, "usual")]),
-            "none",
-            "0.8.0",
-            ["duration"],
-        ),
-        (record_of(runs=[(1, "urgent")]), "none", "0.8.0", ["work"]),
-        (record_of(left=1), "none", "0.8.0", ["work"]),
-        ("KeyError()", "none", "0.8.0", ["error"]),
+        (record_of(2), "tenant keys", []),
+        (record_of(90), "tenant keys", ["wait"]),
+        (record_of(90), "no keys", ["wait"]),
+        (record_of(entities=99), "no keys", ["memory"]),
+        (record_of(tasks=99), "tenant keys", ["memory"]),
+        (record_of(runs=[(1, "urgent"), (200, "usual")]), "none", ["duration"]),
+        (record_of(runs=[(1, "urgent")]), "none", ["work"]),
+        (record_of(left=1), "none", ["work"]),
+        ("KeyError()", "none", ["error"]),
     ],
 )
-def test_a_figure_fails_if_it_is_markedly_worse(ours, limit, release, kinds):
-    comparison = Comparison(lambda _: ours, {release: lambda _: record_of()})
+def test_a_figure_fails_if_it_is_markedly_worse(ours, limit, kinds):
+    comparison = Comparison(lambda _: ours, {"old": lambda _: record_of()})
     backlog = replace(draw(0), limit=limit, probes=(URGENT,))
     assert [kind for kind, _ in comparison.failures(backlog)] == kinds
 
