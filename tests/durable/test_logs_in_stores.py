@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from clusterkit import aio
+from clusterkit import DurableEntity, aio, call
 from clusterkit.entities.reminders import repairs
 from clusterkit.errors import StoreReadOnly
 from clusterkit.store.dialect import Dialect
@@ -77,6 +77,29 @@ async def test_turns_that_share_a_commit_append_once_and_in_order(store_url):
         await node.store.log_cleaner().clean(sweeps=False)
         left = await node.store.database().read("select key, number from ck_log_entry")
         assert sorted(left) == [("l", 6), ("l", 7)]
+
+
+class TwoLogs(Steps, DurableEntity[Pages], kind="diary"):
+    @call
+    async def extend(self, words, numbers):
+        """Append to each log, and return the values of both."""
+        for word in words:
+            self.history.append(word)
+        for number in numbers:
+            self.other.append(number)
+        pages = await self.history.read(), await self.other.read()
+        return [[entry.value for entry in page] for page in pages]
+
+
+@Promise("log-append-once")
+async def test_each_log_of_an_entity_has_only_its_own_entries(store_url):
+    async with node_with(store_url, entities=[TwoLogs]) as node:
+        extend = partial(node.entity(TwoLogs, "k").call, TwoLogs.extend)
+        assert await extend("ab", []) == [[*"ab"], []]
+        assert await extend("", [1, 2, 3]) == [[*"ab"], [1, 2, 3]]
+        assert await extend("c", []) == [[*"abc"], [1, 2, 3]]
+        assert await extend("d", [4]) == [[*"abcd"], [1, 2, 3, 4]]
+        assert await extend("", []) == [[*"abcd"], [1, 2, 3, 4]]
 
 
 @Promise("log-append-once")

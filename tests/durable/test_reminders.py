@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
 import trio
@@ -9,6 +10,7 @@ import trio
 from clusterkit import DurableEntity, call
 from clusterkit.errors import ConfigError, Rejected, RemoteFault
 from clusterkit.testing import simulated
+from tests.durable.shared_commits import in_one_commit
 from tests.promises import Promise
 from tests.store.nodes import node_with, together
 from tests.waiting import TIMEOUT, until
@@ -195,6 +197,22 @@ async def test_the_last_turn_of_a_shared_commit_decides(sim):
             nursery.start_soon(alarm.do, *steps)
             await trio.sleep(0.01)
     assert [row[2] for row in alarm.rows()] == ["b", "d"]
+
+
+@Promise("reminder-takes-effect")
+async def test_a_reminder_follows_its_last_change_in_a_shared_commit(store_url):
+    alarm, now, later = Script(), {"after": 0}, {"after": 1200}
+    first = {"cancelled": now, "put off": now, "set again": None, "advanced": later}
+    last = {"cancelled": None, "put off": later, "set again": now, "advanced": now}
+    async with node_with(store_url, entities=[alarm.Alarm]) as node:
+        await in_one_commit(
+            partial(alarm.at(node).do, *first.items()),
+            partial(alarm.do, *last.items()),
+            behind=partial(alarm.do, ("set again", later)),
+        )
+        await until(lambda: len(alarm.runs) >= 2, TIMEOUT)
+        assert sorted(await alarm.rung()) == ["advanced", "set again"]
+        assert list(await alarm.do("list")) == ["put off"]
 
 
 @Promise("reminder-takes-effect")

@@ -141,6 +141,28 @@ async def test_it_never_replaces_what_another_has_saved_since(sim):
     assert (await cart(a).call(Cart.get), counts(a).lost) == (["other"], 1)
 
 
+@Promise("stale-save-refused")
+@pytest.mark.parametrize("theirs", [["other"], None], ids=["saved", "deleted"])
+@pytest.mark.parametrize("cls", [Brief, Cart], ids=["last", "background"])
+@once
+async def test_the_repeat_of_an_unanswered_save_may_be_stale(sim, cls, theirs):
+    a = await sim.start("a", entities={"cart": cls}, store=STORE)
+    admin, store = await sim.start("admin", store=STORE), sim.store(STORE)
+    await cart(a).call(Cart.buy, 1)
+    await cart(a).call(Cart.add, 2)
+    store.lose_answers(1)
+    await trio.sleep(20)
+    store.heal()
+    store.down("a")
+    seen, value = await admin.store.load("cart", "k")
+    assert value == [1, 2]
+    version = await admin.store.save("cart", "k", seen, theirs)
+    store.up()
+    await trio.sleep(40)
+    assert await admin.store.load("cart", "k") == (version, theirs)
+    assert await cart(a).call(Cart.get) == (theirs or [])
+
+
 @once
 async def test_entities_that_cannot_save_do_not_fill_the_memory(sim):
     config = Config(max_entities=3)

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 import clusterkit
-from clusterkit import GenServer, call, cast
+from clusterkit import DurableEntity, GenServer, call, cast, saga
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.testing.sim import PORT, simulate
 from tests.promises import Promise
@@ -156,6 +156,32 @@ def test_meeting_a_node_of_the_same_name_depends_on_the_seed_only():
     traces = [simulate(same_names, seed=1).lines for _ in range(3)]
     assert any("NameTaken" in line for line in traces[0])
     assert traces[0] == traces[1] == traces[2]
+
+
+class Printer(DurableEntity[None], kind="printer"):
+    @saga(public=True, queue=True)
+    async def work(self, run) -> None:
+        pass
+
+    @call
+    async def forward(self):
+        run_key = await self.node.entity(Printer, "other").post(Printer.work)
+        return run_key, self.message_id
+
+
+@Promise("simulator-repeats-seed")
+def test_run_keys_and_message_ids_depend_on_the_seed_only():
+    async def main(sim):
+        node = await sim.start("a", entities=[Printer], store="app.db")
+        ref = node.entity(Printer, "k")
+        ids.append([await ref.post(Printer.work), *await ref.call(Printer.forward)])
+
+    ids = []
+    for seed in 1, 1, 2:
+        simulate(main, seed=seed)
+    first, again, other = ids
+    assert first == again
+    assert len({*first, *other}) == 6
 
 
 def test_nodes_give_another_trace_for_another_seed():

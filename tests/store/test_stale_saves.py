@@ -161,3 +161,17 @@ async def test_a_save_in_doubt_does_not_excuse_the_deletion_by_another(store_url
         with pytest.raises(Stale):
             await StoredValue(seen, unsure).write(store, "k/a", store.encode("mine"))
         assert await store.load("k", "a") == (deleted, None)
+
+
+@Promise("stale-save-refused")
+async def test_the_repeat_of_a_save_in_doubt_replaces_no_later_change(store_url):
+    async with node_with(store_url) as node:
+        store, mine = node.store, node.store.encode("mine")
+        changes = {"a": (mine, "theirs"), "b": (mine, None), "c": (None, "theirs")}
+        for key, (data, theirs) in changes.items():
+            unsure = tuple(StoredValue(0).unconfirmed_with(data))
+            seen = await store.save("k", key, 0, "first")
+            version = await store.save("k", key, seen, theirs)
+            with pytest.raises(Stale):
+                await StoredValue(seen, unsure).write(store, f"k/{key}", data)
+            assert await store.load("k", key) == (version, theirs)

@@ -429,6 +429,30 @@ def test_channels_between_clients_and_members(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@Promise("channel-at-most-once")
+@pytest.mark.parametrize("ending", ["crash", "stop"])
+def test_the_next_node_repeats_no_kept_message(ending):
+    async def main(sim):
+        *_, c = await cluster(sim)
+        got = []
+        await c.channels.send("price.tea", "before the join", keep=True)
+        async with client_of(sim, "ab") as client:
+            client.channels.join("price.*", got.append, kept=True)
+            await trio.sleep(2)
+            await c.channels.send("price.milk", "live", keep=True)
+            await until(lambda: len(got) == 2)
+            assert [message.is_kept for message in got] == [True, False]
+            first = client.connected_to
+            await getattr(sim, ending)(first)
+            await until(lambda: client.connected_to not in {first, None}, 60)
+            await trio.sleep(5)
+            await c.channels.send("price.milk", "after", keep=True)
+            await trio.sleep(1)
+        assert [one.value for one in got] == ["before the join", "live", "after"]
+
+    simulate(main)
+
+
 def test_a_wrong_cookie_is_an_error_at_the_start(sim_seed):
     async def main(sim):
         await cluster(sim, "ab")

@@ -1,13 +1,16 @@
 """The promises of pauses and priorities, on a real host with each kind of store."""
 
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
 
 from clusterkit import DurableEntity, Limit, call, create_cluster, saga
 from clusterkit.errors import Rejected, RemoteFault
+from tests.durable.shared_commits import in_one_commit
 from tests.promises import Promise
+from tests.store.nodes import node_with
 from tests.waiting import TIMEOUT, until
 
 MAIL = Limit("mail", concurrency=1)
@@ -105,6 +108,38 @@ async def test_only_a_turn_that_returns_pauses_or_resumes(store_url):
                 assert await state_and_pause() == (not pauses, not pauses)
             await mailer.node.call("mail/a", "switch", pauses, "returns")
             assert await state_and_pause() == (pauses, pauses)
+
+
+class Switchboard(DurableEntity[dict[str, str]], kind="switchboard"):
+    @call
+    async def do(self, action: str, tenant: str) -> None:
+        self.state[tenant] = action
+        if action == "pause":
+            await self.node.pause_limit(MAIL[tenant])
+        elif action == "resume":
+            await self.node.resume_limit(MAIL[tenant])
+
+    @call
+    def paused(self) -> str:
+        return "".join(sorted(t for t, last in self.state.items() if last == "pause"))
+
+
+@Promise("pause-commits-with-state")
+async def test_each_pause_and_resume_of_a_shared_commit_counts(store_url):
+    rounds = [
+        (["pause a", "write x"], "a"),
+        (["resume a", "write y"], ""),
+        (["write z", "pause a", "pause b"], "ab"),
+        (["resume a", "pause c", "pause a", "resume c"], "ab"),
+    ]
+    async with node_with(store_url, entities=[Switchboard]) as node:
+        ref = node.entity(Switchboard, "k")
+        do = partial(ref.call, Switchboard.do)
+        for n, (steps, paused) in enumerate(rounds):
+            calls = [partial(do, *step.split()) for step in steps]
+            await in_one_commit(*calls, behind=partial(do, "write", str(n)))
+            found = [t for t in "abc" if (await node.limit_usage(MAIL[t])).paused]
+            assert await ref.call(Switchboard.paused) == "".join(found) == paused
 
 
 @Promise("priorities-share-key-turn")

@@ -46,6 +46,16 @@ def keys(tasks):
     return [task["key"] for task in tasks]
 
 
+def backdate(shop, result, age):
+    """Change a task's record as if the time `age` had passed."""
+    record = shop.records.get(id=result.id)
+    shop.records.filter(id=result.id).update(
+        due=record.due - age // timedelta(microseconds=1),
+        enqueued_at=record.enqueued_at - age,
+        run_after=record.run_after and record.run_after - age,
+    )
+
+
 @Promise("django-task-order")
 def test_tasks_start_by_priority_and_then_as_they_became_due(new_project, store_url):
     shop = new_project(store_url, ONE_WORKER).migrate()
@@ -63,6 +73,29 @@ def test_tasks_start_by_priority_and_then_as_they_became_due(new_project, store_
             mail.using(priority=2).enqueue("higher")
         finished(last)
         assert [*starts(shop)] == ["higher", "high", 0, 1, 2, "past", "low"]
+
+
+@Promise("django-task-order")
+def test_a_deferred_task_takes_its_place_when_it_is_due(new_project, store_url):
+    shop = new_project(store_url, ONE_WORKER).migrate()
+    shop.host()
+    mail, now = shop.jobs.mail, datetime.now(UTC)
+    # PostgreSQL has a quicker statement for a function that the worker has run before,
+    # except behind a future task of a higher priority.
+    finished(mail.enqueue("warm"))
+    for future_priority in -100, 100:
+        shop.write("notes", "")
+        mail.using(priority=future_priority, run_after=now + DAY).enqueue("future")
+        with shop.module("django.db.transaction").atomic():
+            results = [
+                mail.using(run_after=now + 2 * DAY).enqueue("in two days"),
+                mail.using(run_after=now + DAY).enqueue("tomorrow"),
+                mail.enqueue("at once"),
+            ]
+            for result in results:
+                backdate(shop, result, 3 * DAY)
+        assert [*map(outcome, results)] == [DONE] * 3
+        assert [*starts(shop)] == ["at once", "tomorrow", "in two days"]
 
 
 @Promise("django-task-order")
