@@ -25,6 +25,18 @@ async def test_the_task_of_a_dead_machine_starts_again_after_30_seconds(shop):
     assert shop.places("long") == ["one", "two"]
 
 
+@in_shop
+async def test_a_successor_without_the_queue_blocks_the_task_until_it_stops(shop):
+    """The reference names this limit and its remedy."""
+    _, two = await shop.busy_host_and_idle_one()
+    await shop.sim.crash("one", silent=True)
+    await shop.sim.start("one", seeds=[two.address])
+    await trio.sleep(60)
+    assert (shop.status("long"), shop.places("long")) == ("RUNNING", ["one"])
+    await shop.sim.stop("one")
+    await until(lambda: shop.places("long") == ["one", "two"], 5)
+
+
 @Promise("django-task-restarts")
 @in_shop
 async def test_a_shorter_freeze_repeats_no_task(shop):
