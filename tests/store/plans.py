@@ -35,6 +35,9 @@ AUTO_EXPLAIN = {
     "auto_explain.log_format": "json",
 }
 
+OF_DJANGO = r"^(django|composition/table_queues)/"
+"""Matches the places of the statements that only the app for Django runs."""
+
 _SQL = re.compile(r"\b(from|into|update|join) (ck_|\0 (where|set)\b)")
 _PLACEHOLDER = re.compile(r"\{+\w*\}+|<\w+>")
 _STRIDE = 100
@@ -160,7 +163,7 @@ def _long_scans(node):
     if (
         node["Node Type"] != "Tid Scan"
         and "Scan" in node["Node Type"]
-        and name.startswith("ck_")
+        and name.startswith(("ck_", "clusterkit_"))
     ):
         removed = sum(n for key, n in node.items() if key.startswith("Rows Removed"))
         loops = node["Actual Loops"]

@@ -59,6 +59,7 @@ MAY_SCAN = {
 NOT_RUN = {
     r"^store/dialect.py": "It is a part of other statements.",
     r"^cli/entity/spool.py": "It runs on a temporary file, not on the store.",
+    plans.OF_DJANGO: "`django_app/test_query_plans.py` checks it.",
     r"^transactions/": "It runs on the application's connection.",
     r"^sagas/once_ids.py": "An error prints it for an operator.",
     r"^store/sequences.py\S+ (select moved|select max.id. from ck_|update)": (
