@@ -5,6 +5,7 @@ about the store has a test on PostgreSQL.
 """
 
 import re
+from collections import Counter
 
 import pytest
 
@@ -78,6 +79,11 @@ def test_each_promise_about_the_store_has_a_written_test_on_postgres():
 def test_each_promise_has_a_break():
     spared = groups_of(page_items()) - groups_of({one.promise for one in BREAKS})
     assert_none("add a break for each to tests/structure/breaks:", spared)
+
+
+def test_no_break_stands_twice():
+    counts = Counter((one.promise, one.file, one.old, one.new) for one in BREAKS)
+    assert [change for change, count in counts.items() if count > 1] == []
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)

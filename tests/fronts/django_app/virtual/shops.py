@@ -59,13 +59,14 @@ class Host:
 
 @dataclass
 class Run:
-    """One call of a task's function."""
+    """One call of a task's function. It returns early if you cancel its `scope`."""
 
     name: object
     host: Host
     began: float
     ended: float = inf
     has_returned: bool = False
+    scope: trio.CancelScope = field(repr=False, default_factory=trio.CancelScope)
 
 
 class EagerCursor(SQLiteCursorWrapper):
@@ -148,7 +149,7 @@ class Shop:
         self.runs.append(run := Run(name, host, trio.current_time()))
         self.sim.trace(f"the task {name} begins on {host.name}")
         try:
-            with trio.move_on_after(seconds):
+            with run.scope, trio.move_on_after(seconds):
                 await self._releases[name].wait()
             run.has_returned = True
         finally:

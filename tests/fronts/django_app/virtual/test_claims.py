@@ -62,6 +62,21 @@ async def test_after_a_longer_freeze_the_old_attempt_is_killed(shop):
     assert shop.row("long").get().errors == "[]"
 
 
+@Promise("django-task-restarts")
+@in_shop
+async def test_the_old_attempt_is_also_killed_if_the_new_one_has_ended(shop):
+    await shop.busy_host_and_idle_one()
+    shop.sim.pause("one")
+    await until(lambda: len(shop.runs) == 2, 32)
+    old, new = shop.runs
+    new.scope.cancel()
+    assert await shop.finish() == {"SUCCESSFUL": 1}
+    assert shop.running() == [("long", "one")]
+    shop.sim.resume("one")
+    await until(lambda: not shop.running(), 2)
+    assert not old.has_returned
+
+
 @pytest.mark.parametrize(
     ("error", "status"),
     [(None, "SUCCESSFUL"), (OSError, "READY")],

@@ -153,6 +153,18 @@ async def test_only_failures_use_up_attempts(sim, end):
     assert sim.now - began < 15  # the pauses, too, count only failures
 
 
+@Promise("shutdown-spares-job-attempt")
+@scenario
+async def test_a_shutdown_spares_the_first_attempt_of_a_scheduled_run(sim):
+    await (cut := Work(seconds=20)).on(sim, "a", every=HOUR, attempts=2)
+    await sim.skip(2790)
+    await until(lambda: cut.runs)
+    await sim.stop("a")
+    await (work := Work(failures=9)).on(sim, "b", every=HOUR, attempts=2)
+    await sim.skip(600)
+    assert work.runs == [("14 23:00", 2, 0), ("14 23:00", 3, 0)]
+
+
 @Promise("job-runs-on-one-node", "shutdown-spares-job-attempt")
 @scenario
 async def test_a_shutdown_adds_no_attempt_to_the_next_due_time(sim):
