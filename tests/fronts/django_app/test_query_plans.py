@@ -1,6 +1,8 @@
 """On PostgreSQL, no statement of the queue reads more because the table of records is large.
 
-A new statement of the app fails this test until `play` runs it.
+A new statement that the app writes as one string of SQL fails this test until `play` runs it.
+The test does not notice a new query of the ORM, or one that is built from imported fragments,
+so add those to `play` yourself.
 """
 
 import re
