@@ -11,6 +11,9 @@ which saves the plan, sets a reminder, and calls both accounts. A durable transf
 call that posts the deposit, and counts when that has arrived. The CPU time is that of
 client, host and database together.
 
+The ratios depend on the machine, so they have no goal. To see whether a change has slowed
+durable calls down, use `durable_pairs.py`.
+
 If DBOS is installed and `CLUSTERKIT_YARDSTICKS` is set, it is measured, too. DBOS also
 keeps a record of every call, so its work is not equal.
 """
@@ -162,27 +165,13 @@ def transfer_by_hand(client, key, to):
     return saga.call(Saga.transfer, key, to)
 
 
-WORKLOADS = {  # title, callers, keys, durable, by hand, must
-    "D1": ("one caller", 1, 1, add, add_by_hand, 1),
-    "D2": ("64 callers, 64 keys", AT_ONCE, AT_ONCE, add, add_by_hand, 1.3),
-    "D2k": (
-        "the same with `idempotent`",
-        AT_ONCE,
-        AT_ONCE,
-        add_with_key,
-        add_by_hand,
-        1,
-    ),
-    "D3": ("64 callers, one key", AT_ONCE, 1, add, add_by_hand, 12),
-    "reads": ("reads, 64 keys", AT_ONCE, AT_ONCE, read, read_by_hand, 2),
-    "transfers": (
-        "transfers, 64 keys",
-        AT_ONCE,
-        AT_ONCE,
-        transfer,
-        transfer_by_hand,
-        3,
-    ),
+WORKLOADS = {  # title, callers, keys, durable, by hand
+    "D1": ("one caller", 1, 1, add, add_by_hand),
+    "D2": ("64 callers, 64 keys", AT_ONCE, AT_ONCE, add, add_by_hand),
+    "D2k": ("the same with `idempotent`", AT_ONCE, AT_ONCE, add_with_key, add_by_hand),
+    "D3": ("64 callers, one key", AT_ONCE, 1, add, add_by_hand),
+    "reads": ("reads, 64 keys", AT_ONCE, AT_ONCE, read, read_by_hand),
+    "transfers": ("transfers, 64 keys", AT_ONCE, AT_ONCE, transfer, transfer_by_hand),
 }
 
 
@@ -236,7 +225,7 @@ async def rate(client, work, reader, callers, keys, seconds):
 
 
 async def compare(client, name, options):
-    title, callers, n, ours, theirs, must = WORKLOADS[name]
+    title, callers, n, ours, theirs = WORKLOADS[name]
     keys = KEYS[:n]
     rounds = [
         await rate(client, ours, read, callers, keys, options.seconds)
@@ -250,7 +239,6 @@ async def compare(client, name, options):
         f"{fast:,.0f}",
         f"{slow:,.0f}",
         f"{ratio:.1f}",
-        must,
         f"{cheap:.2f}",
         f"{dear:.2f}",
     )
@@ -355,8 +343,8 @@ def host(*arguments):
 async def measure(url, options):
     only = options.only.split(",")
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}\n")
-    print("| per second | durable | by hand | times | must | ms of CPU | by hand |")
-    print("|---|--:|--:|--:|--:|--:|--:|")
+    print("| per second | durable | by hand | times | ms of CPU | by hand |")
+    print("|---|--:|--:|--:|--:|--:|")
     with host("only", url) as (_, address):
         async with create_client("web", nodes=[address], cookie=COOKIE) as client:
             for _ in range(

@@ -16,7 +16,7 @@ import asyncio  # noqa: TID251
 import json
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from itertools import cycle
 from time import perf_counter, process_time
 
@@ -79,7 +79,10 @@ def measured(url):
     print(json.dumps([seconds, cpu, after[0] - commits, after[1] - wal]))
 
 
-async def with_clusterkit(url, tasks, steps):
+@asynccontextmanager
+async def launched_clusterkit(url):
+    """Yield a function that runs a saga on each of some keys, and returns their results."""
+
     async def run(keys, steps):
         refs = {key: node.entity(Saga, key) for key in keys}
         await asyncio.gather(*(ref.call(Saga.begin, steps) for ref in refs.values()))
@@ -90,6 +93,11 @@ async def with_clusterkit(url, tasks, steps):
     options = {"entities": [Saga], "store": url, "config": Config(store_timeout=60)}
     async with aio.create_cluster("host", port=0, cookie="bench", **options) as node:
         await run(["warm-up"], WARM_UP)
+        yield run
+
+
+async def with_clusterkit(url, tasks, steps):
+    async with launched_clusterkit(url) as run:
         with measured(url):
             return await run([str(number) for number in range(tasks)], steps)
 

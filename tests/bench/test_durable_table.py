@@ -13,4 +13,4 @@ def test_durable_calls_are_measured_both_ways():
     done = subprocess.run(words, capture_output=True, text=True, check=False, cwd=ROOT)
     assert done.returncode == 0, done.stderr
     rows = [line.split(" | ") for line in done.stdout.splitlines()[4:]]
-    assert [len(row) for row in rows] == [7] * 3
+    assert [len(row) for row in rows] == [6] * 3
