@@ -162,7 +162,7 @@ class Reader:
             yield host
             host.press_ctrl_c()
             assert host.end() == 0, host.text
-        assert not re.search("KeyboardInterrupt|leaked", host.text)
+        assert not re.search("KeyboardInterrupt|leaked", host.text), host.text
 
     def save(self, files):
         for name, text in files.items():

@@ -117,3 +117,5 @@ def test_the_project_can_add_the_app(reader):
     with reader.host(f"python manage.py clusterkit run {CLASSES}"):
         wait_for(lambda: "Order 4711" in reader.read("mails"))
         reader.run("cluster-cli tasks")
+        # A process of the pool that is still starting would print Ctrl-C's traceback.
+        wait_for((reader.folder / "file.small").exists)
