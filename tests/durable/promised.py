@@ -164,4 +164,9 @@ ROSTER = {
     "blackout": STRICTER,
     "pause": STRICTER,
     "callers": STRICTER,
+    "doubled": [Promise("starts-repeat-no-step")],
+    "masters": [Promise("starts-elect-one-master")],
+    "channel": [Promise("first-message-arrives")],
+    "elected": [Promise("nodes-agree")],
+    "calls": STRICTER,
 }

@@ -12,9 +12,6 @@ from tests.operation.metrics.samples import samples
 WITHIN = 30.0
 """The seconds of the promise."""
 
-HIDDEN_HOSTS, SECONDS_FOR_EACH_MORE = 4, 6.0
-"""`WITHIN` covers this many hosts behind a firewall. Each further one adds to it."""
-
 STEADY = 10
 """For this many seconds more it must go on holding, since an alert needs a steady metric."""
 
@@ -67,10 +64,9 @@ def _alerting(metrics):
     }
 
 
-async def complaint_after_faults(complaint, hidden_hosts):
+async def complaint_after_faults(complaint):
     """Wait for the time of the promise; return the first complaint after it, if there is one."""
-    more = max(0, hidden_hosts - HIDDEN_HOSTS) * SECONDS_FOR_EACH_MORE
-    await trio.sleep(WITHIN + more)
+    await trio.sleep(WITHIN)
     for _ in range(STEADY):
         if text := complaint():
             return text

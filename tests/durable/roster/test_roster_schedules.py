@@ -5,6 +5,7 @@ import pytest
 from tests.durable.promised import ROSTER
 from tests.promises import judge
 
+from . import starts
 from .rules import RULES
 from .schedule import Schedule
 from .world import play
@@ -16,6 +17,13 @@ SEEDS = 8
 @pytest.mark.parametrize("number", [0, 1, 2, 3])
 def test_all_work_ends_and_healthy_hosts_keep_their_tasks(sim_seed, number):
     violations, _, story = play(Schedule.drawn(sim_seed * 4 + number))
+    judge(violations, ROSTER, story)
+
+
+@pytest.mark.parametrize("way", starts.WAYS)
+@pytest.mark.parametrize("number", [0, 1, 2, 3])
+def test_hosts_that_start_without_a_fault_act_as_one_cluster(sim_seed, number, way):
+    violations, _, story = starts.play(starts.Plan.drawn(sim_seed * 4 + number), way)
     judge(violations, ROSTER, story)
 
 

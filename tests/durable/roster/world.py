@@ -449,8 +449,7 @@ class RosterWorld:
             return self._hosts_apart() or settling.wrong_workers(*known)
 
         nodes = self.sim.nodes
-        hidden = max(len(nodes.keys() - {*self._side(name)}) for name in nodes)
-        if text := await settling.complaint_after_faults(complaint, hidden):
+        if text := await settling.complaint_after_faults(complaint):
             self.violations.append(Violation("settle", text))
 
     async def _check_effects(self):
@@ -476,7 +475,7 @@ class RosterWorld:
         self.violations.append(Violation("idle", f"the rows keep changing: {before}"))
 
 
-class _Warnings(logging.Handler):
+class Warnings(logging.Handler):
     """Tells when a host begins to wait, and what else the nodes warn of."""
 
     def __init__(self, tell):
@@ -493,7 +492,7 @@ def play(schedule):
 
     async def main(sim):
         worlds.append(world := RosterWorld(sim, schedule))
-        logger.addHandler(handler := _Warnings(world.tell))
+        logger.addHandler(handler := Warnings(world.tell))
         try:
             await world.run()
         except Exception as error:
