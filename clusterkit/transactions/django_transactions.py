@@ -159,7 +159,7 @@ def _keep_savepoint(execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
 
 @cache
 def _advise_once(alias: str) -> None:
-    """Log an error, since a program that has not configured logging shows no warnings."""
+    """Log an error, since a program that has not configured logging shows few warnings."""
     remedy = (
         "set transaction_mode to IMMEDIATE in its OPTIONS (Django 5.1 or later), or a "
         "transaction that reads first finds the database locked when a host commits"

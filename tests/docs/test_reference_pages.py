@@ -83,6 +83,12 @@ def test_a_warning_is_found_behind_helpers_and_variables(code, found):
     assert log_events.in_module(f"def f(): {code}") == found
 
 
+def test_each_mistake_is_an_event_of_the_log():
+    assert {
+        name for part in pages.log_sections().values() for name in part
+    } >= pages.MISTAKES
+
+
 def test_every_field_of_config_stands_in_one_group():
     grouped = " ".join(pages.FIELDS.values()).split()
     assert sorted(grouped) == sorted(pages.defaults())

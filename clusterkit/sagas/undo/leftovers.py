@@ -1,7 +1,7 @@
 """Logs what an operator has to finish by hand, one event for each step.
 
 The store keeps no lasting record of these steps, so no event is throttled. The events have the
-level `ERROR`, because a program that has not configured logging shows no warnings.
+level `ERROR`, because a program that has not configured logging shows few warnings.
 """
 
 from __future__ import annotations
