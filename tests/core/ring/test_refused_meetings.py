@@ -71,6 +71,17 @@ def test_a_wrong_cookie_is_refused_and_counted(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+def test_a_call_to_an_inserted_node_with_another_cookie_names_the_cookie(sim_seed):
+    async def main(sim):
+        a, b = await sim.start("a"), await sim.start("b", cookie="another")
+        await a.gossip.insert(b.address)
+        await trio.sleep(7)
+        with pytest.raises(NodeDown, match=r"b is down: .*cookie"):
+            await a.call("counter@b", "get")
+
+    simulate(main, seed=sim_seed)
+
+
 def test_an_old_cookie_is_accepted_during_a_rotation(sim_seed):
     async def main(sim):
         a = await sim.start("a", cookie="old")
