@@ -31,10 +31,45 @@ assert not doctest.DocTestRunner().run(test).failed
 """
 
 WRONG_BATCH = """
+from datetime import UTC, datetime
 from shop.tasks import send_receipt, send_report
 for _ in range(30):
     send_receipt.enqueue(4711)
-send_report.enqueue("2030-01-02")
+send_report.using(run_after=datetime(2020, 1, 2, 12, tzinfo=UTC)).enqueue()
+"""
+
+REQUESTS = """
+from concurrent.futures import ThreadPoolExecutor
+from threading import Barrier
+from time import sleep
+from django.db import connection, transaction
+from shop.tasks import make_thumbnail
+from shop.unique import enqueue_unique
+
+def request(photo, barrier=Barrier(8)):
+    with transaction.atomic():
+        barrier.wait()
+        enqueue_unique(make_thumbnail, photo)
+        sleep(0.05)  # the others would find no record meanwhile
+    connection.close()
+
+with ThreadPoolExecutor(8) as pool:
+    list(pool.map(request, [1] * 8 + [1, 2] * 4))
+"""
+
+ACTOR = """
+from clusterkit import JobRun, aio
+
+from .tasks import send_report
+
+
+class Schedule(aio.GenServer):
+    async def init(self) -> None:
+        daily = {"every": "06:00", "zone": "Europe/Berlin"}
+        await self.node.once("report", self.report, attempts=100, **daily)
+
+    async def report(self, run: JobRun) -> None:
+        await send_report.using(run_after=run.due).aenqueue()
 """
 
 
@@ -50,6 +85,7 @@ def reader(tmp_path, postgres, supplier):
     reader = Reader(tmp_path, postgres, supplier)
     files = {n: text.replace("django.tasks", TASKS_API) for n, text in FILES.items()}
     reader.add_settings(files.pop("settings.py"))
+    del files["production.py"]
     if TASKS_API == "django_tasks":
         reader.add_settings("INSTALLED_APPS += ['django_tasks']\n")
     reader.save(files)
@@ -75,6 +111,7 @@ def statuses(reader, task):
 @pytest.mark.timeout(300)
 def test_a_reader_can_follow_the_page(reader, supplier):
     assert "Ran 1 test" in reader.run("python manage.py test")
+    reader.add_settings(FILES["production.py"])
     reader.save({"outage": ""})
     reader.place_order_4711()
 
@@ -83,6 +120,7 @@ def test_a_reader_can_follow_the_page(reader, supplier):
         check_the_outage(reader)
         check_the_failed_thumbnail(reader)
         check_the_report(reader)
+        check_the_sessions(reader)
         check_the_wrong_batch(reader)
     with reader.host(HOST_WITH_SAGA):
         check_the_saga(reader)
@@ -106,12 +144,18 @@ def check_the_failed_thumbnail(reader):
 
 
 def check_the_report(reader):
+    wait_for(lambda: "report" in reader.run(f"{CLI} jobs"))
     reader.run(f"{CLI} jobs run report")
     wait_for(lambda: "boss@example.com" in reader.read("mails"))
     jobs = json.loads(reader.run(f"{CLI} jobs --json"))["data"]["jobs"]
     (job,) = (job for job in jobs if job["every"] == "Europe/Berlin 06:00:00")
     due = datetime.fromisoformat(job["due"]).astimezone(ZoneInfo("Europe/Berlin"))
     assert f"Report for {due.date() - timedelta(1)}: Orders: " in reader.read("mails")
+
+
+def check_the_sessions(reader):
+    reader.run(f"{CLI} jobs run sessions")
+    wait_for(lambda: statuses(reader, "clear_sessions") == ["SUCCESSFUL"])
 
 
 def check_the_wrong_batch(reader):
@@ -127,7 +171,7 @@ def check_that_only_the_report_goes_out(reader):
     wait_for(lambda: reader.read("mails"))
     wait_for(lambda: "no tasks" in reader.run(f"{CLI} tasks --of tasks.mail"))
     (mail,) = reader.read("mails").splitlines()
-    assert "Report for 2030-01-01" in mail
+    assert "Report for 2020-01-01" in mail
 
 
 def check_the_saga(reader):
@@ -149,9 +193,26 @@ def test_the_immediate_backend_of_the_reference_takes_any_queue(reader):
     assert "Order 4711" in reader.read("mails")
 
 
-def test_the_shop_needs_at_most_16_lines_beside_its_business_code():
-    lines = (FILES["settings.py"] + FILES["shop/schedule.py"]).splitlines()
-    assert len([line for line in lines if line]) <= 16
+@pytest.mark.timeout(120)
+def test_an_actor_can_schedule_the_report_instead(reader):
+    reader.save({"shop/schedule.py": ACTOR})
+    with reader.host(f"{HOST} --actor schedule=shop.schedule:Schedule"):
+        check_the_report(reader)
+
+
+@pytest.mark.timeout(120)
+def test_concurrent_requests_enqueue_a_unique_task_once(reader):
+    shell(reader, REQUESTS)
+    query = "select args from clusterkit_taskrecord order by args"
+    assert reader.sql(query) == [("[1]",), ("[2]",)]
+    reader.sql("update clusterkit_taskrecord set status = 'RUNNING' returning 1")
+    shell(reader, REQUESTS)
+    assert len(reader.sql(query)) == 4
+
+
+def test_the_shop_needs_at_most_13_lines_beside_its_business_code():
+    lines = (FILES["settings.py"] + FILES["production.py"]).splitlines()
+    assert len([line for line in lines if line]) <= 13
 
 
 def test_the_rate_leaves_a_margin_for_requests_that_arrive_late():

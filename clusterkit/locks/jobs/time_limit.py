@@ -177,5 +177,8 @@ class RunWatchdog:
         if line not in self._warned:
             self._warned.add(line)
             fields = {"job": self._options.name, "seconds": f"{seconds:g}", "at": line}
-            remedy = "no other node can run the job meanwhile; give it a time_limit"
+            remedy = (
+                "no other node can run the job meanwhile; give it a time_limit, or, for "
+                "an entry of Django's schedule, see schedule_waits"
+            )
             log(logger, logging.WARNING, "job_stuck", **fields, remedy=remedy)
