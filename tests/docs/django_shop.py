@@ -22,7 +22,7 @@ from .terminal import Terminal
 SETTINGS = """
 SECRET_KEY = "test"
 ALLOWED_HOSTS = ["testserver"]
-INSTALLED_APPS = ["shop"]
+INSTALLED_APPS = ["django.contrib.sessions", "shop"]
 ROOT_URLCONF = "urls"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 TIME_ZONE = "Europe/Berlin"

@@ -82,7 +82,8 @@ def test_a_mistake_passes_once_for_each_place_in_the_code():
     assert not passes(entity="order/2", task="ship['b']", more=3)
     assert not passes(entity="order/3", task="ship (child x of order/1)")
     assert passes(entity="order/1", task="bill")
-    assert sum(passes(actor=f"session-{n}") for n in range(1000)) == 98
+    assert passes(entity="order/1", task="bill", error="another class")
+    assert sum(passes(actor=f"session-{n}") for n in range(1000)) == 97
 
 
 @pytest.mark.parametrize("action", ["always", "error"])
