@@ -205,9 +205,10 @@ def test_concurrent_requests_enqueue_a_unique_task_once(reader):
     shell(reader, REQUESTS)
     query = "select args from clusterkit_taskrecord order by args"
     assert reader.sql(query) == [("[1]",), ("[2]",)]
-    reader.sql("update clusterkit_taskrecord set status = 'RUNNING' returning 1")
-    shell(reader, REQUESTS)
-    assert len(reader.sql(query)) == 4
+    for change in "status = 'RUNNING'", "run_after = now()", "kwargs = '{\"a\": 1}'":
+        reader.sql(f"update clusterkit_taskrecord set {change} returning 1")
+        shell(reader, REQUESTS)
+    assert len(reader.sql(query)) == 8
 
 
 def test_the_shop_needs_at_most_13_lines_beside_its_business_code():

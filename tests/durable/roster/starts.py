@@ -36,6 +36,9 @@ hosts, or a list of the ready hosts, such as DNS has behind a readiness probe.""
 STEP, BUSY = 3.0, 6.0
 """The seconds of a step, and for how long new orders arrive after the last host is ready."""
 
+PROBE = 3.0
+"""Seconds until the list has a host that is ready."""
+
 HANDOVER = 0.5
 """Seconds for which two hosts may be master, while the news of a promotion travels."""
 
@@ -284,8 +287,9 @@ class _ReadyHosts:
     async def run(self, found, node):
         while True:
             with node.lookup():
-                for name in self._world.ready:
-                    found(self._world.sim.nodes[name].address)
+                for name, since in self._world.ready.items():
+                    if self._world.sim.now >= since + PROBE:
+                        found(self._world.sim.nodes[name].address)
             await node.refresh(5)
 
 
