@@ -11,6 +11,9 @@ from clusterkit.testing import simulate
 from tests.promises import Promise
 from tests.sim.rings import at, form, listening, members, quiet, until
 
+LINKS_END = 45.0
+"""Virtual seconds of a partition after which no gossip from before it arrives any more."""
+
 
 async def cut(sim, *sides):
     """Partition the nodes, and wait until each finds the other side dead."""
@@ -148,3 +151,119 @@ def test_a_removal_warns_only_on_the_smaller_side(caplog):
         assert "reaches only 1 of 3 members" in caplog.text
 
     simulate(main)
+
+
+async def split_in_two(sim):
+    """Return five nodes, after the sides abc and de have removed each other."""
+    a, _, _, d, _ = nodes = await form(sim, "abcde", disk=True)
+    await cut(sim, "abc", "de")
+    await a.gossip.mremove("de")
+    await d.gossip.mremove("abc")
+    await trio.sleep(LINKS_END)
+    sim.heal()
+    assert await settled_rings(sim) == ["abc", "de"]
+    return nodes
+
+
+async def settled_rings(sim):
+    await quiet(sim)
+    return rings(sim)
+
+
+@Promise("meeting-makes-one-ring", "membership-is-stable")
+def test_a_node_that_has_left_one_side_brings_no_removals_to_the_other(sim_seed):
+    """Its only fellow member is dead, so it still has the last state of its side."""
+
+    async def main(sim):
+        a, *_, e = await split_in_two(sim)
+        await sim.crash("d")
+        ring = e.gossip.name
+        await e.gossip.leave()
+        await e.gossip.join(ring)
+        await a.meet(e.address)
+        assert await settled_rings(sim) == ["abce"]
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("meeting-makes-one-ring", "membership-is-stable")
+def test_the_removals_of_a_node_that_has_changed_sides_stay_void(sim_seed):
+    async def main(sim):
+        a, *_, d, e = await split_in_two(sim)
+        await e.gossip.remove("d")
+        assert await settled_rings(sim) == ["abc", "d", "e"]
+        await a.meet(d.address)
+        assert await settled_rings(sim) == ["abcd", "e"]
+        await a.meet(e.address)
+        assert await settled_rings(sim) == ["abcde"]
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("membership-is-stable")
+def test_a_removal_outlives_a_deploy_of_the_node_that_made_it(sim_seed):
+    """The cut-off node d has merely missed that b removed c. b has not changed sides."""
+
+    async def main(sim):
+        a, b, _, d = await form(sim, "abcd")
+        await sim.crash("c")
+        await cut(sim, "ab", "d")
+        await d.gossip.remove("a")
+        await b.gossip.mremove("cd")
+        await until(lambda: members(a) == "ab")
+        await sim.stop("b")
+        await until(lambda: members(a) == "a")
+        await sim.start("b", seeds=[a.address])
+        await until(lambda: members(a) == "ab")
+        await trio.sleep(LINKS_END)
+        sim.heal()
+        await d.meet(a.address)
+        assert await settled_rings(sim) == ["abd"]
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("ring-change-holds")
+def test_a_removal_outlives_the_leaves_of_all_members_that_know_it(sim_seed):
+    """Only the state that b could not hand over to d has the removal of c."""
+
+    async def main(sim):
+        a, b, _, d = await form(sim, "abcd", disk=True)
+        await sim.crash("c")
+        await cut(sim, "ab", "d")
+        await a.gossip.remove("c")
+        await a.gossip.leave()
+        await sim.stop("a")
+        await until(lambda: members(b) == "bd")
+        ring = b.gossip.name
+        await b.gossip.leave()
+        await trio.sleep(LINKS_END)
+        sim.heal()
+        await b.gossip.join(ring)
+        assert members(d) == "abcd"
+        await b.meet(d.address)
+        assert await settled_rings(sim) == ["bd"]
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("ring-change-holds")
+def test_a_node_that_returns_brings_the_removal_that_only_it_knows(sim_seed):
+    async def main(sim):
+        a, *_ = await form(sim, "abcd", disk=True)
+        await sim.crash("c")
+        await cut(sim, "a", "bd")
+        ring = a.gossip.name
+        await a.gossip.remove("c")
+        await a.gossip.leave()
+        for name in "bd":
+            await sim.crash(name)
+        await trio.sleep(LINKS_END)
+        sim.heal()
+        await a.gossip.join(ring)
+        b = await sim.restart("b")
+        assert members(b) == "abcd"
+        await a.meet(b.address)
+        assert await settled_rings(sim) == ["abd"]
+
+    simulate(main, seed=sim_seed)
