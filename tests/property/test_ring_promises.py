@@ -21,7 +21,8 @@ from .promise_judge import (
     PromiseJudge,
 )
 from .promise_rules import RULES
-from .promise_world import World, all_histories, assert_faultless
+from .promise_search import SPLIT, settled
+from .promise_world import World, all_histories, assert_faultless, written
 
 HISTORIES = {History: 400, Meetings: 100, Storm: 400, Split: 400}
 """How many of each family one `sim_seed` has."""
@@ -145,6 +146,41 @@ def test_those_limits_excuse_no_other_return(rings, history):
     lists = {name: set("abcd") for name in "abcd"}
     [fault, *_] = world.judge.judge(world.commands, lists, overlap=True)
     assert "b left or was removed" in fault
+
+
+@pytest.mark.parametrize(
+    ("history", "views", "missing"),
+    [
+        ("e.find(c) a.find(e)", "ab cde f", "c"),
+        ("d.update(d) d.update(d) d.remove(c) a.insert(c)", "ab c d e f", "cd"),
+        ("d.remove(c) a.insert(c) a.insert(d)", "a b cd e f", "bc"),
+        ("e.find(c) f.find(c) c.leave() d.leave() a.meet(e)", "aef b c d", "b"),
+    ],
+    ids=["discovery", "an insert fails", "an insert expels", "a side is replaced"],
+)
+def test_meet_is_the_remedy_for_each_limit_of_a_split_ring(history, views, missing):
+    """docs/reference/cluster.md has them, under "When a ring has split in two"."""
+    world = written("abcd e f", SPLIT + settled(history))
+    assert_faultless(world, views)
+    for name in missing:
+        world.play(f"a.meet({name}) settle()")
+    assert_faultless(world)
+    assert world.nodes["a"].ring.keys() >= {"a", "b", *missing}, world.report()
+
+
+@pytest.mark.parametrize(
+    ("history", "contested"),
+    [
+        ("a.remove(b) lose() a.find(c) settle()", "b"),
+        ("a.remove(b) lose() a.find(c) settle() b.meet(c) settle()", ""),
+        ("a.remove(b) a.restart() c.meet(a) settle()", ""),
+    ],
+    ids=["nobody tells it", "it is a member again", "it has heard"],
+)
+def test_a_removal_is_an_excuse_only_until_it_has_settled(history, contested):
+    world = World(["ab", "c"]).play(history)
+    assert_faultless(world)
+    assert world.judge.contested == {*contested}, world.report()
 
 
 def test_a_removed_node_stays_alone_after_it_declines_a_late_answer():
