@@ -77,8 +77,20 @@ STARTS = {
 }
 """The starts for CI."""
 
-DEEP_STARTS = {}
-"""The starts for a release."""
+
+def deeper(name, *rounds):
+    return STARTS[name]._replace(rounds=rounds)
+
+
+DEEP_STARTS = {
+    "pair-3": Start("ab", "", (3,)),
+    "two-rings-2": deeper("two-rings", 2),
+    "removed-while-down-1-1": deeper("removed-while-down", 1, 1),
+    "outvoted-1-1": deeper("outvoted", 1, 1),
+    "handover-of-removal-1-1": deeper("handover-of-removal", 1, 1),
+    "split-1-1": deeper("split", 1, 1),
+}
+"""The starts for a release. A name ends with the numbers of commands in its rounds."""
 
 
 class SearchWorld(ForkingWorld):
