@@ -179,10 +179,10 @@ def test_each_variable_that_django_sets_up_is_passed_on_or_named(new_project):
 
 
 @Promise("django-task-context")
-def test_tasks_and_receivers_see_what_a_direct_call_sees(new_project):
+def test_tasks_and_receivers_see_what_a_direct_call_sees(new_project, postgres_url):
     queues = ONE_WORKER | {"loop": {"per_host": 1}, "hasty": {"timeout": 0.1}}
     shop = new_project(
-        queues=queues, ROOT_URLCONF="shop.urls", FORCE_SCRIPT_NAME="/shop"
+        postgres_url, queues, ROOT_URLCONF="shop.urls", FORCE_SCRIPT_NAME="/shop"
     )
     precision = "import decimal\ndecimal.getcontext().prec = 5"
     shop.write("settings.py", f"{shop.read('settings.py')}\n{precision}")
