@@ -20,6 +20,7 @@ WORLDS = [
     "tests/durable/changes/drawn/test_change_schedules.py",
     "tests/durable/drawn/test_drawn_sagas.py",
     "tests/entities/reminders/test_reminder_failures.py",
+    "tests/fronts/django_app/virtual/test_*schedules.py",
     "tests/property/test_ring_promises.py",
     "tests/property/test_takeover_model.py",
 ]
