@@ -78,7 +78,8 @@ def test_inserts_that_wait_for_a_lock_take_one_connection(new_project, postgres_
     unlocked = time.time()
     until(lambda: all(max(dues(shop, name), default=0) > unlocked for name in names))
     for name in names:
-        assert len(dues(shop, name)) == len({*dues(shop, name)})
+        times = dues(shop, name)
+        assert len(times) == len({*times})
 
 
 @Promise("schedule-no-overlap")
