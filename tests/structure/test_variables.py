@@ -43,6 +43,7 @@ def test_the_full_run_knows_each_way_in_which_a_test_grows():
         "fronts/kinds/plugin.py",  # further cases
         "property/wire_values.py",  # only strategies
         "durable/state/drawn_types.py",  # likewise
+        "fronts/alike/kinds.py",  # strategies, and settings for tests that use `given`
         "remainder.py",
     }
 

@@ -42,7 +42,10 @@ async def test_only_a_run_that_does_not_move_is_stuck(sim, caplog):
     await trio.sleep(59)
     assert warnings(caplog) == []
     await trio.sleep(120)
-    remedy = "no other node can run the job meanwhile; give it a time_limit"
+    remedy = (
+        "no other node can run the job meanwhile; give it a time_limit, or, for an entry "
+        "of Django's schedule, see schedule_waits"
+    )
     assert warnings(caplog) == [
         {"job": "hangs", "seconds": "60", "at": line_of(hangs, 1), "remedy": remedy}
     ]
