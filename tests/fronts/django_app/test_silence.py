@@ -146,7 +146,9 @@ def test_shorter_limits_of_the_project_hold_and_are_those_of_its_tasks(new_shop,
         "keepalives_idle": 7200,
         "keepalives_interval": 1,
     }
-    shop = new_shop(ENDLESS, ONE_WORKER, OPTIONS=options, CONN_HEALTH_CHECKS=True)
+    # Only a keepalive probe notices a connection that dies while an answer is awaited.
+    silence = ENDLESS | {"TCP_KEEPIDLE": 1}
+    shop = new_shop(silence, ONE_WORKER, OPTIONS=options, CONN_HEALTH_CHECKS=True)
     report = shop.module("shop.queries").report
     assert finished(report.enqueue()).return_value == [*options.values()]
     relay.forget_connections()
