@@ -132,6 +132,7 @@ class StartsWorld:
 
     def fail(self, kind, text):
         self.tell(f"WRONG: {text}")
+        # `starts-repeat-no-step` says: "Suppose that such hosts have no seeds".
         is_promised = self.way != "seeds" or kind not in {"doubled", "masters"}
         self.violations.append(Violation(kind if is_promised else Stricter(kind), text))
 
