@@ -101,7 +101,7 @@ class QueueHandle:
 
         step = f"shift {next(self._numbers):x}"
         waiter = Waiter(self._kind, WORKERS, NO_TASK, step, self._kind)
-        # Django's tasks on hosts of 0.9.0 have the priority 1, and must not starve this host.
+        # All hosts must ask with the same priority, or those with a higher one get every slot.
         slot = broker.ask(waiter, "", numbers_of(self._limit), 0, on_change, priority=1)
         self._slots.add(slot)
         # The drain also waits for a request. If that stayed in the store, it would block a
