@@ -49,8 +49,9 @@ _FORMS: Final = (
             rf"{_ONE_WORD}{_BEFORE_PATH}"
             rf"|(?!\d+\b)(?:(?!{_SLASHES}).){{1,256}}?{_BEFORE_PATH}|{_ONE_WORD}(?=@)"
             rf"|(?!\d+\b)(?:(?!{_SLASHES})[^\n@]){{1,256}}(?=@)"
+            # The URL was cut off before its host.
             r"|(?!\d*(?![^\s/?#,;'\")])|\d+\W|\W?port\b)\S+"
-        ),  # cut before its host
+        ),
     ),
     # A token in place of the user.
     (rf"(?:https?|wss?|rediss?|nats){_SLASHES}", r"[^\s:/?#]{1,1024}(?=@)"),

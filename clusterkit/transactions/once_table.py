@@ -57,10 +57,8 @@ _CREATE: Final = (
 _GRANT: Final = "grant select, insert, update, delete on ck_once to USER"
 _CREATION_LOCK: Final = f"select pg_advisory_xact_lock({int.from_bytes(b'ck_once')})"
 _TABLE_EXISTS: Final = "select 1 from pg_tables where schemaname = current_schema() and tablename = 'ck_once'"
-_ACCESS_DENIED: Final = (
-    NO_PRIVILEGE,
-    "3F000",
-)  # the second: the user can see no schema
+# PostgreSQL reports 3F000 if the user can see no schema.
+_ACCESS_DENIED: Final = (NO_PRIVILEGE, "3F000")
 _TABLE_NOT_VISIBLE: Final = (
     "ExactlyOnce has created the table ck_once, but its next connection does not see it; "
     "give all connections the same database and search_path, and on SQLite use a file"

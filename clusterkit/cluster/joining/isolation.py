@@ -98,9 +98,8 @@ class Isolation:
     def check(self) -> None:
         """Update `is_waiting`, and save and log isolation. Call it a few times a second."""
         now = trio.current_time()
-        if self._company and self._kernel.is_connected(
-            self._company
-        ):  # as nearly always
+        # This is nearly always the case.
+        if self._company and self._kernel.is_connected(self._company):
             self._quiet_since = now
             return
         self.update()

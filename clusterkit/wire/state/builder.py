@@ -155,9 +155,8 @@ class _Builder:
             name = f"Literal[{', '.join(map(repr, arguments))}]"
             return self._cached(_literal, name, arguments, scope.enum_values)
         if getattr(annotation, "__module__", "") == "freezegun.api":
-            annotation = (
-                annotation.__base__
-            )  # it has replaced the name `datetime` or `date`
+            # freezegun has replaced the name `datetime` or `date` by a subclass.
+            annotation = annotation.__base__
         return self._named(annotation, origin or annotation, scope)
 
     def _named(self, annotation: Any, cls: Any, scope: _Scope) -> Schema:

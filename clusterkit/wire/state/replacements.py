@@ -51,9 +51,8 @@ def pass_on(unknown: Unknown, before: Parts, now: Parts) -> str:
             unknown[key] = unknown.pop(old)._replace(owner=value)
         for place in places.keys() & before[old][1].keys():
             was, item = before[old][1][place], places[place]
-            with suppress(
-                Exception
-            ):  # `==` may raise, as for arrays; then it is doubtful
+            # `==` may raise, as for arrays. The item then does not count as the earlier one.
+            with suppress(Exception):
                 if was is item or type(value) not in _LISTS or was == item:
                     earlier[id(item)] = id(was)
     lost = (unknown[key] for key in doubtful & unknown.keys())
