@@ -138,8 +138,14 @@ def _tree(result: CommandResult) -> str:
     if result.options.get("points"):
         points = [[p["key"], p["value"]["id"]] for p in result.data["tree"]]
         return f"{summary}\n{table(['POSITION', 'NODE'], points, result.style)}"
-    rows = [[n.id, str(n.address), str(weights[n])] for n in sorted(weights)]
-    columns = ["NAME", "ADDRESS", "WEIGHT"]
+    states = {row["id"]: row["state"] for row in result.beside.get("members", ())}
+    rows = []
+    for node, weight in sorted(weights.items()):
+        state = states.get(node.id, NOTHING)
+        rows.append(
+            [node.id, str(node.address), str(weight), _STATES.get(state, state)]
+        )
+    columns = ["NAME", "ADDRESS", "WEIGHT", "STATE"]
     return f"{summary}\n{table(columns, rows, result.style, numbers=['WEIGHT'])}"
 
 

@@ -63,7 +63,7 @@ CONNECTION_OPTIONS: Final = (
     ),
     Option(
         flags=("-H", "--hostname"),
-        help="The host of the node.",
+        help="The host of the node, without its port.",
         kind=WordKind.HOST,
         default=DEFAULT_HOST,
     ),
@@ -406,11 +406,11 @@ LOCAL: Final = (
 
 GROUPS: Final = {
     "Everyday": "run show call cast top trace help exit",
+    "Changing the ring": "meet leave remove join insert update minsert mremove",
+    "Reading the ring": "ring find inspect get has weight weights",
     "Stored data": "entity posts tasks limits reminders jobs locks",
     "Nodes and actors": "members nodes entities actors tree watch why state links ping bench",
     "Setup": "demo config store cookie cookies reload completion",
-    "Changing the ring": "meet leave remove join insert update minsert mremove",
-    "Reading the ring": "ring find inspect get has weight weights",
 }
 """The headings of help and of the reference page, each with the names of its commands."""
 

@@ -161,6 +161,26 @@ async def test_a_node_without_a_ring_is_not_shown_as_a_ring(at_foo, foo, bar, wo
     assert ran.out.startswith("foo is in no ring; ")
 
 
+async def test_a_node_that_has_left_names_the_ring_to_join(at_foo, foo, bar):
+    ring = foo.gossip.name
+    await at_foo("leave")
+    ran = await at_foo("meet", bar.address, terminal=True)
+    assert ran.status == 1
+    assert f"join one first (it has left '{ring}')" in ran.err
+    await at_foo("join", ring)
+    assert (await at_foo("meet", bar.address)).data is True
+
+
+async def test_inspect_shows_the_states_only_on_a_terminal(at_foo, foo, bar):
+    before = (await at_foo("inspect")).out
+    async with foo.events(MemberLeft) as events:
+        await bar.shutdown()
+        await anext(events)
+    rows = (await at_foo("inspect", terminal=True)).out.splitlines()[2:]
+    assert [row.split()[::3] for row in rows] == [["bar", "stopped"], ["foo", "alive"]]
+    assert (await at_foo("inspect")).out == before
+
+
 async def test_a_node_without_a_ring_holds_no_keys(at_foo, foo):
     await foo.gossip.leave()
     rows = (await at_foo("ring")).data

@@ -39,6 +39,11 @@ def test_the_overview_has_every_command(name):
     assert name in [row["name"] for row in overview_json()]
 
 
+def test_the_commands_of_the_ring_follow_the_everyday_ones():
+    headings = [line for line in overview().splitlines() if line.endswith(":")]
+    assert headings[:3] == ["everyday:", "changing the ring:", "reading the ring:"]
+
+
 def test_help_at_the_prompt_shows_only_its_commands():
     names = {row["name"] for row in overview_json(at_prompt=True)}
     assert names.isdisjoint({"cookie", "run", "demo"})

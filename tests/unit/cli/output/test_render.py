@@ -78,10 +78,11 @@ def test_columns_are_aligned_with_their_headings():
 
 
 def test_inspect_shows_a_summary():
-    summary, _, bar, foo = shown(View.TREE, RING.to_json()).splitlines()
+    beside = {"members": [{"id": "bar", "state": "dead"}]}  # foo has joined since
+    summary, _, bar, foo = shown(View.TREE, RING.to_json(), beside=beside).splitlines()
     assert summary == "2 nodes, 6 positions, rfactor 3, pfactor 2"
-    assert columns(bar) == ["bar", "[::1]:7023", "3"]
-    assert columns(foo) == ["foo", "127.0.0.1:7022", "3"]
+    assert columns(bar) == ["bar", "[::1]:7023", "3", "dead"]
+    assert columns(foo) == ["foo", "127.0.0.1:7022", "3", "-"]
 
 
 def test_inspect_shows_every_position_on_demand():

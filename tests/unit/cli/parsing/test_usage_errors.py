@@ -77,3 +77,15 @@ def test_a_mistake_in_json_does_not_echo_its_values(rest):
     for message, _ in said(parse, ["call", "a", "b", word]), at_prompt:
         assert message
         assert "sesame" not in message
+
+
+@pytest.mark.parametrize("word", ["db.example:7023", "127.0.0.1:7023", "[::1]:7023"])
+@pytest.mark.parametrize("line", ["-H {} nodes", "meet bar {} 7023", "run --host {}"])
+def test_a_host_with_a_port_is_refused_before_any_lookup(line, word):
+    message, _ = said(parse, line.format(word).split())
+    assert f"{word!r} includes a port" in message
+
+
+@pytest.mark.parametrize("word", ["::1", "[::1]", "2001:db8::7023", "fe80::1%2"])
+def test_the_last_group_of_an_ipv6_address_is_no_port(word):
+    assert parse(["-H", word, "nodes"]).options["hostname"] == word.strip("[]")
