@@ -1,6 +1,6 @@
 import asyncio
 
-from clusterkit import aio, call
+from clusterkit import aio, call, cast
 
 
 class Counter(aio.GenServer):
@@ -12,6 +12,10 @@ class Counter(aio.GenServer):
         self.value += n
         return self.value
 
+    @cast
+    async def reset(self, value: int) -> None:
+        self.value = value
+
 
 async def main() -> None:
     async with (
@@ -21,7 +25,8 @@ async def main() -> None:
         await bar.start("counter", Counter)
         await foo.meet(bar.address)
         counter = foo.ref(Counter, "counter", at="bar")
-        print("the counter says", await counter.call(Counter.add, 42))
+        await counter.cast(Counter.reset, 40)
+        print("the counter says", await counter.call(Counter.add, 2))
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -66,7 +67,8 @@ def test_the_order_of_the_readme_survives_its_crash(tmp_path):
 def test_the_nodes_of_the_readme_meet_and_answer_a_call_at_the_prompt(reader):
     _, rest = README.read_text(encoding="utf-8").split("## A GenServer")
     actors, _ = rest.split("## A saga")
-    assert "foo> call " in actors
+    typed = set(re.findall(r"^foo> (\w+)", actors, re.MULTILINE))
+    assert typed == {"meet", "insert", "inspect", "call", "cast", "remove"}
     reader.follow(actors)
 
 
