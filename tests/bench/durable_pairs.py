@@ -1,8 +1,9 @@
 """Compare the durable calls and the steps of several commits, in alternating slices.
 
-    python tests/bench/durable_pairs.py COMMIT . [--runs 3] [--slices 10] [--only D3,S64]
+    python tests/bench/durable_pairs.py [COMMIT ...] [--runs 3] [--slices 10] [--only D3,S64]
 
-Each argument is a commit, or a folder that has the package. The workloads are those of
+Each argument is a commit, or a folder that has the package. Without arguments, the program
+compares the checkout with `BASELINE`, as each release must. The workloads are those of
 `durable.py`, and those of `steps.py` with shorter sagas, on one PostgreSQL server with fsync.
 A shared machine changes its speed within seconds, so the processes of all commits stay up,
 and work in turn for a fraction of a second. Each run starts them anew, on new databases.
@@ -37,9 +38,13 @@ sys.path.append(str(ROOT))  # last, so that the measured package comes before ou
 from tests.bench import durable, steps
 from tests.store.postgres import Postgres, find_programs
 
+BASELINE = "451d6146"
+"""The commit of 0.10.0. It stays the same for later releases: if each were compared with the
+one before it, each could lose a tenth."""
+
 MUST = 0.9
-"""The share of the previous release's rate that each workload must keep. Lower ratios to the
-first commit are marked as misses."""
+"""The share of the baseline's rate that each workload must keep. Lower ratios to the first
+commit are marked as misses."""
 
 STEPS = {"S1": ("steps of one task", 1, 800), "S64": ("steps of 64 tasks", 64, 4000)}
 """The title, the tasks, and about how many steps they do together in a second."""
@@ -148,7 +153,9 @@ def compare(options):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("variants", nargs="+", metavar="commit")
+    parser.add_argument(
+        "variants", nargs="*", metavar="commit", default=[BASELINE, str(ROOT)]
+    )
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument(
         "--slices", type=int, default=10, help="of each commit in a run"

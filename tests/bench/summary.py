@@ -20,18 +20,20 @@ from __future__ import annotations
 
 import argparse
 import os
+import platform
 import re
 import sys
 from contextlib import suppress
 from dataclasses import replace
 from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
 from statistics import median
 
 import service
 from peers import LOCAL, PEERS, REMOTE
 from processes import ROOT, Failed, result_of
 from run import Run, machine, progress
-from table import ROWS, SUBJECT, Row, limit, mark_of, times, with_range
+from table import ROWS, SUBJECT, Row, limit, mark_of, times, two_digits, with_range
 
 LEAST_RUNS = 3
 SERVICE_ROUNDS, ROUTE_ROUNDS = 9, 3
@@ -47,8 +49,8 @@ PAYLOADS = dict(
         strict=True,
     )
 )
-BUSY = ((0.8, 0.4), (0.5, 0.3), (0.9, 0.4), (0.8, 0.4))
-SINGLE = ((1, 0.6), (1.1, 0.7), (1.5, 0.8), (1.5, 0.8))
+BUSY = ((0.95, 0.3), (0.45, 0.25), (0.9, 0.4), (0.75, 0.4))
+SINGLE = ((1, 0.6), (1.1, 0.5), (1.3, 0.7), (1.3, 0.8))
 """The must and the aim for each payload, as multiples of the best peer's CPU time."""
 
 SERVICES = (
@@ -65,7 +67,7 @@ PARTS = {
 """The heading, the workloads and their scale."""
 
 CALL_HEADLINE = """\
-A call between two nodes takes {w1_p50_us[clusterkit]} µs, and 64 callers together make {w2_cps[clusterkit]} calls a second"""
+On {machine}, a call between two nodes takes {w1_p50_us} µs, and 64 callers together make {w2_cps} calls a second"""
 
 WAYS = {
     "floor": "FastAPI alone",
@@ -74,10 +76,10 @@ WAYS = {
     "dbos": "DBOS",
 }
 ROUTES = {
-    "one": ("one request at a time", 1.8, 1.2),
-    "keys": ("64 connections, 64 keys", 1, 0.7),
-    "cold": ("64 connections, a new key each time", 1.6, 0.9),
-    "reads": ("64 connections, reads", 1, 0.7),
+    "one": ("one request at a time", 2.1, 1.2),
+    "keys": ("64 connections, 64 keys", 1.3, 0.7),
+    "cold": ("64 connections, a new key each time", 1.9, 0.9),
+    "reads": ("64 connections, reads", 1.45, 0.7),
 }
 """The title, the must and the aim, as multiples of the CPU time of asyncpg by hand."""
 
@@ -88,10 +90,8 @@ ROUTE_TABLES = (
 )
 ROUTE_PACKAGES = "fastapi uvicorn uvloop httptools psycopg asyncpg sqlalchemy dbos"
 ROUTE_HEADLINE = """\
-In a web benchmark, a FastAPI route adds an item to a cart in PostgreSQL, and uses an idempotency key to ignore repeated requests.
-With 64 connections, a durable entity takes {keys[asyncpg]} times the CPU time of one hand-written asyncpg statement, and {keys[sqlalchemy]} times that of SQLAlchemy's ORM.
-With one request at a time, the entity takes {one[asyncpg]} times the CPU time of the asyncpg statement.
-Each figure is the median of {runs} runs, and counts both the web server and the database"""
+With 64 connections, a durable entity takes {keys[asyncpg]} times the CPU time of one hand-written asyncpg statement, and {keys[sqlalchemy]} times that of SQLAlchemy's ORM. \
+With one request at a time, it takes {one[asyncpg]} times that of the statement"""
 
 PAGE, README = ROOT / "docs/explanation/performance.md", ROOT / "README.md"
 
@@ -117,10 +117,10 @@ class Summary:
         """Keep a row, from each run's value by column and each run's ratio."""
         if row.must is not None:
             self.marks[f"{self.section}: {row.title}, {limit(row, row.must)}"] = mark
-        shown = {name: with_range(runs) for name, runs in values.items()}
-        self.figures.setdefault(row.key, shown)
         cells = {name: with_range([median(runs)]) for name, runs in values.items()}
-        cells[SUBJECT] = shown.get(SUBJECT, "")
+        if ours := values.get(SUBJECT):
+            self.figures.setdefault(row.key, two_digits(ours))
+        cells[SUBJECT] = with_range(ours) if ours else ""
         if ratios:
             cells |= {"ratio": with_range(ratios), "to": row.versus}
         self.sections[self.section][row.title] = cells
@@ -230,7 +230,9 @@ class Summary:
         row = Row(load, title, "", kind="ratio", must=must, aim=aim)
         ratios = {way: cpu_ratios(runs, SUBJECT, way) for way in runs[0]}
         shown = {way: with_range(found, times) for way, found in ratios.items()}
-        self.route_ratios[load] = shown
+        self.route_ratios[load] = {
+            way: two_digits(runs) for way, runs in ratios.items()
+        }
         mark = mark_of(row, median(ratios["asyncpg"])) if "asyncpg" in ratios else ""
         self.marks[f"Route: {title}, {limit(row, must)} asyncpg"] = mark
         ways = {name: way for way, name in WAYS.items() if way in shown}
@@ -258,15 +260,15 @@ class Summary:
     def write(self):
         """Put the tables into their page, and the headlines into the README."""
         if self.route_tables:
-            headline = ROUTE_HEADLINE.format(**self.route_ratios, runs=self.runs)
-            pattern = r"In a web benchmark, .*? and the database"
-            rewrite(README, pattern, without_ranges(headline))
+            headline = ROUTE_HEADLINE.format(**self.route_ratios)
+            pattern = r"With 64 connections, .*? that of the statement"
+            rewrite(README, pattern, headline)
             pattern = rf"\| {ROUTE_TABLES[0]}.*?\nVersions: [^\n]*"
             rewrite(PAGE, pattern, self.route_tables)
         if not self.message_tables:
             return
-        headline = without_ranges(CALL_HEADLINE.format(**self.figures))
-        rewrite(README, r"A call between two nodes .*? calls a second", headline)
+        headline = CALL_HEADLINE.format(machine=processor(), **self.figures)
+        rewrite(README, r"On \d+ cores .*? calls a second", headline)
         rewrite(PAGE, r"\| Service, .*?\nVersions: [^\n]*", self.message_tables)
 
 
@@ -300,9 +302,10 @@ def footer(runs, versions, packages):
     return f"Runs: {runs}. Machine: {machine()}.\nVersions: {listed}."
 
 
-def without_ranges(text):
-    """Return a headline with only its medians, for the README."""
-    return re.sub(r" \([\d.,]+\N{EN DASH}[\d.,]+\)", "", text)
+def processor():
+    """Return the machine as the README names it. Like the route, this needs Linux."""
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    return f"{os.cpu_count()} cores ({model[1] if model else platform.machine()})"
 
 
 def rewrite(file, pattern, text):

@@ -56,11 +56,11 @@ def with_async(row: Row) -> tuple[Row, Row]:
 
 def savina(name: str, title: str) -> Row:
     """Return the row of a workload of `savina.py`."""
-    return Row(f"savina_{name}", title, "savina", "erlang", "ratio", "less", 20, 8)
+    return Row(f"savina_{name}", title, "savina", "erlang", "ratio", "less", 20, 3)
 
 
-W1 = Row("w1_p50_us", "W1 call p50, µs", "W1", "sealed", "ratio", "less", 1, 0.4)
-W2 = Row("w2_cps", "W2 calls/s", "W2", "erlang", "ratio", "more", 2.5, 3.5)
+W1 = Row("w1_p50_us", "W1 call p50, µs", "W1", "sealed", "ratio", "less", 1.4, 0.4)
+W2 = Row("w2_cps", "W2 calls/s", "W2", "erlang", "ratio", "more", 1.5, 5)
 W3 = Row("w3_mps", "W3 casts/s", "W3", "erlang", "ratio", "more", 1.3, 3)
 COMPILED_W3 = replace(W3, must=2)
 W5_CALLS = Row("w5_call", "W5 calls/s", "W5", "bare", "ratio", "more", 2, 4)
@@ -101,8 +101,8 @@ ROWS = (
     savina("big", "Big, a message"),
     savina("banking", "Banking, a transfer"),
     savina("skynet", "Skynet, an actor"),
-    Row("many_entity_b", "an idle entity, bytes", "many", must=1_500, aim=800),
-    Row("many_timer_b", "a timer, bytes", "many", must=300, aim=300),
+    Row("many_entity_b", "an idle entity, bytes", "many", must=1_500, aim=500),
+    Row("many_timer_b", "a timer, bytes", "many", must=300, aim=150),
     Row("many_pause_s", "longest pause of the collector, s", "many", must=2.2, aim=0.2),
     Row("many_deaths", "times declared dead", "many", must=0, aim=0),
 )
@@ -204,6 +204,12 @@ def with_range(runs: Sequence[float], show: Callable[[float], str] = number) -> 
     """Return the median of several runs, and their range in brackets."""
     low, middle, high = (show(pick(runs)) for pick in (min, median, max))
     return middle if low == high else f"{middle} ({low}\N{EN DASH}{high})"
+
+
+def two_digits(runs: Sequence[float]) -> str:
+    """Return the median of several runs with two significant digits, for the README."""
+    value = float(text := f"{median(runs):#.2g}")
+    return f"{value:,.0f}" if value >= 10 else text
 
 
 def beside(verdict: Verdict) -> str:

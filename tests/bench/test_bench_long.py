@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from . import saga_cost
 from .smoke import RUN, measured
-from .table import times, with_range
+from .table import times, two_digits, with_range
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -65,6 +65,12 @@ def test_summary_writes_no_figure_of_fewer_than_three_runs() -> None:
 def test_a_figure_is_the_median_of_its_runs_with_their_range() -> None:
     assert with_range([1.21, 0.77, 1.04], times) == "1.04 (0.77\N{EN DASH}1.21)"
     assert with_range([838, 838, 838]) == "838"
+
+
+def test_a_headline_has_two_digits() -> None:
+    medians = 141_896, 158, 9.96, 1.87, 1.0, 0.236
+    shown = [two_digits([0, value, 10**6]) for value in medians]
+    assert shown == ["140,000", "160", "10", "1.9", "1.0", "0.24"]
 
 
 def test_the_saga_whose_cost_is_counted_ends(tmp_path: Path) -> None:
