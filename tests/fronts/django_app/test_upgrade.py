@@ -1,4 +1,7 @@
-"""An upgrade from 0.9.0, whose tasks are sagas, and a rollback to it."""
+"""An upgrade from 0.9.0, whose tasks are sagas, and a rollback to it.
+
+Only neighbouring releases run together, so the hosts of one release end before the next start.
+"""
 
 from datetime import UTC, datetime, timedelta
 
@@ -17,11 +20,7 @@ from tests.fronts.django_app.projects import (
 from tests.store.fixtures import release_or_skip
 
 RELEASE_WITHOUT_QUEUE = "a391dcc0"
-QUEUES = {
-    "default": {"per_host": 2},
-    "single": {"concurrency": 1},
-    "rated": {"rate": (2, 3600)},
-}
+QUEUES = {"default": {"per_host": 2}}
 
 
 @pytest.fixture
@@ -69,29 +68,6 @@ def test_a_new_host_runs_the_backlog_of_an_old_one(old, new):
     until(lambda: not sagas_and_posts(new) and not new.query("select 1 from ck_wait"))
 
 
-def test_a_rolling_upgrade_runs_each_task_once_within_its_limits(old, new):
-    long = old.migrate().jobs.hold.enqueue("long")
-    host = old.host("old")
-    old.begun("long")
-    finished(old.jobs.echo.using(queue_name="rated").enqueue())
-    wait_until_it_works(new, new.migrate().host("new"))
-    rated = [new.jobs.echo.using(queue_name="rated").enqueue() for _ in range(2)]
-    for number in range(40):
-        web = (old, new)[number % 2]
-        web.jobs.work.using(queue_name="single").enqueue(number, 0.05)
-    for web in old, new:  # so both releases have queued the waiting tasks
-        web.records.filter(queue_name="single").retry()
-    until(lambda: len(new.notes("end")) >= 20)
-    host.terminate()
-    until(lambda: new.unfinished() <= 2)
-    events = [it["event"] for it in new.notes() if isinstance(it["name"], int)]
-    assert events == ["begin", "end"] * 40
-    assert ([*map(status, rated)], host.poll()) == (["SUCCESSFUL", "READY"], None)
-    new.release()
-    assert (host.wait(60), outcome(long)) == (0, DONE)
-    assert starts(new) == dict.fromkeys([*range(40), "long"], 1)
-
-
 def test_a_rollback_needs_no_retry_and_a_second_upgrade_repeats_nothing(old, new):
     host = new.migrate().host("new")
     pausing, failed = pause_for_an_hour(new), finished(new.jobs.flaky.enqueue(1))
@@ -114,17 +90,16 @@ def test_a_rollback_needs_no_retry_and_a_second_upgrade_repeats_nothing(old, new
     assert (status(pausing), pausing.attempts, status(failed)) == ("READY", 1, "FAILED")
 
 
-def test_a_rollback_beside_new_processes_loses_and_repeats_no_task(old, new):
+def test_a_task_that_ends_after_the_reverse_migration_is_not_repeated(old, new):
     long = new.migrate().jobs.hold.enqueue("long")
     host = new.host("new")
     new.begun("long")
     roll_back(new)
     late = new.jobs.mail.enqueue("late")
-    old.host("old")
-    until(lambda: "old" in new.cli(host, "nodes"))
     host.terminate()
-    assert (outcome(late), late.worker_ids, host.poll()) == (DONE, ["old"], None)
     new.release()
     assert (host.wait(60), outcome(long)) == (0, DONE)
+    old.host("old")
+    assert (outcome(late), late.worker_ids) == (DONE, ["old"])
     until(lambda: not sagas_and_posts(old))
     assert starts(old) == {"long": 1, "late": 1}
