@@ -1,7 +1,8 @@
-"""Stores tasks as release 0.9.0 does: each record gets a post, which starts a saga.
+"""Stores tasks as release 0.9.0 does: each record gets a *post*, a durable message to a saga.
 
-That form is needed while the table lacks the columns of the migration `0003_queue`. A project
-from 0.9.0 may enqueue before it has migrated, and a rollback to 0.9.0 reverses the migration.
+That form is needed while the table lacks the columns of the migration `0003_queue`. This happens
+in two cases: a project that upgrades from 0.9.0 may enqueue before it has migrated, and a rollback
+to 0.9.0 reverses the migration.
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ if TYPE_CHECKING:
     from clusterkit.django.models import TaskRecord
 
 _PRIORITY_BANDS: Final = (0, 1, 50)
-"""Django's priorities at which the priorities 1, 2 and 3 of a step begin."""
+"""A saga's step has a priority from 0 to 3. These are the lowest Django priorities that map to
+1, 2 and 3."""
 
 
 def enqueue_with_post(fields: dict[str, Any]) -> TaskRecord:
@@ -37,7 +39,7 @@ def enqueue_with_post(fields: dict[str, Any]) -> TaskRecord:
 
 
 def hand_back(model: type[TaskRecord], connection: BaseDatabaseWrapper) -> None:
-    """Give each record of the queue a post. A task that pauses keeps its pause."""
+    """Give each queued record a post, for a rollback. A task not yet due keeps its delay."""
     unfinished = model.objects.using(connection.alias).filter(status__in=UNFINISHED)
     queued = unfinished.filter(due__isnull=False).defer("args", "kwargs", "errors")
     now = datetime.now(UTC)
@@ -60,7 +62,10 @@ def _post(
 
 @cache
 def _class_of(kind: str) -> type[QueuedTask]:
-    """Return a class with that kind, since a post takes its kind from a class."""
+    """Return a subclass of `QueuedTask` for a queue's kind, such as `tasks.mail`.
+
+    A post is addressed to a kind of entities, and takes that kind from a class.
+    """
     return new_class("QueuedTask", (QueuedTask,), {"kind": kind})
 
 

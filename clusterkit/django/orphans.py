@@ -1,7 +1,7 @@
 """The rows of *orphans*, which are running attempts whose records have been deleted.
 
-Such an attempt goes on. Its host adds a row to the store, so that `tasks` still lists it on
-every host. `tasks cancel` deletes the row, and the host then kills the worker.
+Such an attempt keeps running. Its host adds a row to the store, so that the command `tasks` still
+lists the attempt on every host. `tasks cancel` deletes the row, and the host then kills the worker.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _REMOVE: Final = (
 
 
 class Orphan(NamedTuple):
-    """One row, with the times at which it was added and read."""
+    """The row of one orphan. `since` is when the row was added, and `now` is when it was read."""
 
     kind: str
     path: str
@@ -33,7 +33,7 @@ class Orphan(NamedTuple):
 def add_orphan(
     id: str, kind: str, path: str, claim: str, transaction: Transaction
 ) -> None:
-    """Add the row for the attempt at a task."""
+    """Add the row for an orphan, given the id of its task."""
     value = json.dumps({"kind": kind, "path": path, "claim": claim})
     transaction.execute(_ADD, key=id, value=value.encode())
 
@@ -48,5 +48,5 @@ def read_orphans(transaction: Transaction) -> dict[str, Orphan]:
 
 
 def remove_orphan(id: str, transaction: Transaction) -> bool:
-    """Delete a task's row; return whether it had one."""
+    """Delete the row of an orphan, given the id of its task; return whether the row existed."""
     return bool(transaction.execute(_REMOVE, key=id))

@@ -1,11 +1,13 @@
 """`QueuedTask`: the entity class that each host registers once for each queue.
 
-The roster, the commands and a shutdown know work only as the durable tasks of an entity kind.
-So each queue is a kind, even in a new project, in which no such entity ever starts. The saga's
-`grace` is the time for which a stopping host waits for the queue's running tasks.
+The operators' commands, a shutdown and the roster (the store's list of hosts) know work only as the
+durable tasks of a *kind*, which is a named class of entities. So each queue is registered as a
+kind, even in a new project, where no such entity ever starts. The saga's `grace` is the time for
+which a stopping host waits for the queue's running tasks.
 
-Only a task that was stored with a post starts the saga; see `legacy.py`. Such posts and sagas
-need the parameters, and the names of the saga and its steps, to stay the same.
+The saga runs only for a task in the form of release 0.9.0, which has a *post*: a durable message
+that starts the saga. See `legacy.py`. Stored posts and sagas rely on the saga's parameters, and on
+the names of the saga and its steps, so do not change those.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from clusterkit.django.threads import in_thread
 
 
 class QueuedTask(DurableEntity[None]):
-    """One task. Its key is the task's id, and its kind is the task's queue."""
+    """One task that has a post. The entity's key is the task's id, and its kind is the queue."""
 
     idle = 5  # each task of an old backlog starts an entity, so free its memory soon
 
@@ -35,7 +37,7 @@ class QueuedTask(DurableEntity[None]):
 
     @run.ended
     async def ended(self, run: TaskRun) -> None:
-        """After a cancel, or another early end, fail the record."""
+        """Fail the task's record if the saga has ended early, for example by a cancel."""
         if run.outcome != "done" and not isinstance(run.error, Rejected):
             await in_thread(pools()[self._queue].cancel, self.key, run.error)
 

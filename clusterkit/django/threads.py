@@ -1,7 +1,8 @@
 """Runs blocking work for a host's event loop.
 
-A cancelled caller leaves its thread behind. The work runs in executors, because the process
-waits for their threads at its exit, and not for trio's. So a reload lets a short task finish.
+If the caller is cancelled, it returns at once, and its thread runs on. The work runs in a
+`ThreadPoolExecutor`, because Python waits for an executor's threads at exit, but not for trio's
+threads. So when `run --reload` restarts the host, a short task can still finish.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Fixed threads, because each keeps its connection.
+# A fixed set of threads, because each thread keeps a database connection of its own.
 _FEW: Final = ThreadPoolExecutor(4, "django")
 _AWAITING_FEW: Final = trio.CapacityLimiter(4)
 _UNLIMITED: Final = trio.CapacityLimiter(inf)
@@ -38,7 +39,7 @@ async def in_thread(function: Callable[..., T], *args: Any) -> T:
 
 
 async def in_own_thread(function: Callable[..., T], *args: Any) -> T:
-    """Call a function that may take hours, so that no other call must wait for it."""
+    """Call a function in a thread of its own, so that it can take hours and block no other call."""
 
     def wait() -> T:
         with ThreadPoolExecutor(1, "django") as thread:

@@ -1,4 +1,8 @@
-"""`QueueHandle`: gets slots for one queue of a table, and reports what its tasks do."""
+"""`QueueHandle`: gets slots for one queue of a table, and reports what its tasks do.
+
+A *slot* is a permit to run tasks. It comes from the queue's `Limit`, which caps the concurrency
+and the rate across all hosts. A host asks for a slot by writing a request to the store.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +26,8 @@ if TYPE_CHECKING:
     from clusterkit.sagas.limits.slot import Slot
 
 ASK_AGAIN: Final = 1.0
-"""If another host cannot reach this one to offer a slot, it removes the request. So a request
-is repeated after this many seconds."""
+"""Seconds after which a host repeats its request for a slot. That is needed because another
+host removes the request if it wants to offer a slot and cannot reach the requesting host."""
 
 BEHIND: Final = 60.0
 """A queue has fallen behind if a due task has waited for this many seconds. Its due tasks
@@ -35,7 +39,8 @@ class QueueSlot:
 
     Attributes:
         id: A random number.
-        is_used: Whether a task has begun in it. An unused slot takes none of the rate.
+        is_used: Whether a task has begun in the slot. An unused slot does not count against
+            the limit's rate.
     """
 
     def __init__(self, slot: Slot, queue: QueueHandle) -> None:
@@ -45,7 +50,11 @@ class QueueSlot:
 
     @property
     def may_start(self) -> bool:
-        """Whether a task may begin in it. A rate counts slots, so then only one task may."""
+        """Whether a task may begin in this slot now.
+
+        A limit's rate counts slots, not tasks. So if the limit has a rate, each slot serves only
+        one task.
+        """
         is_spent = self.is_used and self._slot.request.numbers.rate
         return self._slot.is_valid and self._queue.works and not is_spent
 
@@ -53,7 +62,7 @@ class QueueSlot:
         """Note that a task has begun."""
         if not self.is_used:
             self.is_used = True
-            with suppress(trio.RunFinishedError):  # a shutdown has not waited
+            with suppress(trio.RunFinishedError):  # the event loop has already ended
                 self._token.run_sync_soon(self._slot.start)
 
 
@@ -70,7 +79,11 @@ class QueueHandle:
 
     @property
     def works(self) -> bool:
-        """Whether this host has started, and is online, not draining and no standby."""
+        """Whether this host may start the queue's tasks.
+
+        The host must have finished starting, be online, and not be draining. It also must not be
+        a *standby*, which is a host that leaves the queue to other hosts that it cannot reach.
+        """
         host, runtime = self._host, self._host.runtime
         hosts = runtime.router.placement.kinds.get(self._kind, ())
         return (
@@ -82,15 +95,17 @@ class QueueHandle:
 
     @property
     def holds_slots(self) -> bool:
-        """Whether a task may be running. That includes a slot whose lease has expired."""
+        """Whether a task may be running: this host has a slot, even if its lease has expired."""
         return any(not slot.is_pending for slot in self._slots)
 
     @asynccontextmanager
     async def slot(self, is_wanted: Callable[[], bool]) -> AsyncIterator[QueueSlot]:
-        """Wait for a slot, and hold it in the block. A shutdown or `leave` waits for the block.
+        """Wait for a slot, and hold it during the `async with` block.
 
-        The wait also ends if the slot is no longer wanted, or if the host stops working. So
-        check `may_start` before each task, also before the first.
+        If the host shuts down or leaves the cluster, it waits for the block to end.
+
+        The block is also entered without a valid slot, if `is_wanted()` or `works` turns false
+        during the wait. So check `may_start` before each task, including the first.
         """
         broker, changed = self._durables.limits, trio.lowlevel.ParkingLot()
 
@@ -104,8 +119,8 @@ class QueueHandle:
         # All hosts must ask with the same priority, or those with a higher one get every slot.
         slot = broker.ask(waiter, "", numbers_of(self._limit), 0, on_change, priority=1)
         self._slots.add(slot)
-        # The drain also waits for a request. If that stayed in the store, it would block a
-        # slot until its lease expires.
+        # A draining host also waits for a request that is still pending. If the host left that
+        # request in the store, the request would block a slot until its lease expires.
         self._host.drain.table_slots[slot] = self._kind
         given = QueueSlot(slot, self)
         try:
@@ -128,7 +143,10 @@ class QueueHandle:
         tries: int,
         error: str | None,
     ) -> None:
-        """Count and log a try, under the names that a saga with one step would have."""
+        """Count the outcome of a task in the metrics, and log its error if it has one.
+
+        The metrics and log events have the same names as those of a saga with one step.
+        """
         counts = self._recovery.step_counts
         if outcome == "retried":
             counts["step_retries_total", TASK_NAME] += 1
@@ -143,7 +161,12 @@ class QueueHandle:
             self._recovery.report(event, path, **fields, tries=tries, error=error)
 
     def set_gauges(self, limit: dict[str, Any] | None, held: int) -> None:
-        """Update the metrics, given the figures of the queue's limit if it has a backlog."""
+        """Update the queue's gauges, and log a warning if the queue has fallen behind.
+
+        Args:
+            limit: The figures of the queue's limit; None if no task is due.
+            held: How many tasks are delayed because their hosts keep dying.
+        """
         queued = 0
         if limit and limit["oldest"] > BEHIND and not limit["paused"]:
             queued = limit["waiting"]

@@ -32,7 +32,7 @@ MEASURE: Final = 5.0
 
 
 def attach_table(node: ClusterNode, table: TaskTable) -> TableHost:
-    """Show a table's tasks to operators, and start the host's pulse. Call it once."""
+    """Show a table's tasks to operators, and start the host's heartbeat. Call it once per node."""
     parts = typed("StoreAndEntities", node._optional)  # noqa: SLF001
     durables = typed("DurableHost", parts.entities and parts.entities.durables)
     database = parts.store.database()
@@ -45,8 +45,9 @@ class TableHost:
     """What all queues of a table share on one host.
 
     Attributes:
-        poll: Batches the periodic reads of the table. They do not join the host's other
-            polls, which would then fail whenever the table cannot be read.
+        pulse: The heartbeat, which tells whether another host has ended.
+        poll: Batches the periodic reads of the table. They are kept apart from the host's other
+            periodic reads, which would otherwise fail whenever the table cannot be read.
         transact: Runs a transaction on the store.
         spawn: Starts a trio task that ends with the node.
     """
@@ -62,7 +63,7 @@ class TableHost:
 
     @property
     def works(self) -> bool:
-        """Whether this host may start the tasks of any queue."""
+        """Whether this host may start the tasks of at least one queue."""
         return any(queue.works for queue in self._queues.values())
 
     def queue(self, limit: Limit) -> QueueHandle:
@@ -71,7 +72,7 @@ class TableHost:
         return self._queues[limit.name]
 
     def every(self, seconds: float, work: Callable[[], Awaitable[None]]) -> None:
-        """Call a function now and then periodically, also after it has raised."""
+        """Call a function at once, and from then on periodically, even if it raises."""
 
         async def repeat() -> None:
             while True:
@@ -83,12 +84,12 @@ class TableHost:
 
     @contextmanager
     def logging_errors(self) -> Iterator[None]:
-        """Log and suppress an error of work that is repeated anyway."""
+        """Log and suppress any error in the block. Use this for work that is repeated anyway."""
         try:
             yield
         except StoreDown:
             pass  # the store logs its own outage
-        except Exception as error:  # noqa: BLE001 - it would end the host
+        except Exception as error:  # noqa: BLE001 - an uncaught error would stop the host
             fields = {"error": describe(error)}
             log = self._host.runtime.throttled_log.log
             log(logger, logging.WARNING, "tasks_wait", (type(error).__name__,), fields)
