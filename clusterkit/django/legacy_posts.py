@@ -1,8 +1,8 @@
 """Stores tasks as release 0.9.0 does: each record gets a *post*, a durable message to a saga.
 
-That form is needed while the table lacks the columns of the migration `0003_queue`. This happens
-in two cases: a project that upgrades from 0.9.0 may enqueue before it has migrated, and a rollback
-to 0.9.0 reverses the migration.
+That form is needed while the table lacks the columns of the migration `0003_queue`. Any project's
+data migration may enqueue before `0003_queue` has run, and so may a view during an upgrade from
+0.9.0. And a rollback to 0.9.0 reverses the migration.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 The operators' commands, a shutdown and the roster (the store's list of hosts) know work only as the
 durable tasks of a *kind*, which is a named class of entities. So each queue is registered as a
-kind, even in a new project, where no such entity ever starts. The saga's `grace` is the time for
-which a stopping host waits for the queue's running tasks.
+kind, even in a new project, where normally no such entity starts. The saga's `grace` is the longest
+time for which a stopping host waits for the queue's running tasks.
 
 The saga runs only for a task in the form of release 0.9.0, which has a *post*: a durable message
 that starts the saga. See `legacy.py`. Stored posts and sagas rely on the saga's parameters, and on

@@ -1,6 +1,6 @@
 """Runs blocking work for a host's event loop.
 
-If the caller is cancelled, it returns at once, and its thread runs on. The work runs in a
+If the caller is cancelled, it stops waiting at once, and its thread runs on. The work runs in a
 `ThreadPoolExecutor`, because Python waits for an executor's threads at exit, but not for trio's
 threads. So when `run --reload` restarts the host, a short task can still finish.
 """

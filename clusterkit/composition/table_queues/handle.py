@@ -102,7 +102,8 @@ class QueueHandle:
     async def slot(self, is_wanted: Callable[[], bool]) -> AsyncIterator[QueueSlot]:
         """Wait for a slot, and hold it during the `async with` block.
 
-        If the host shuts down or leaves the cluster, it waits for the block to end.
+        If the host shuts down or leaves the cluster, it waits for the block to end, for at most the
+        `grace` of the queue's saga.
 
         The block is also entered without a valid slot, if `is_wanted()` or `works` turns false
         during the wait. So check `may_start` before each task, including the first.
