@@ -6,8 +6,8 @@ kind, even in a new project, where normally no such entity starts. The saga's `g
 time for which a stopping host waits for the queue's running tasks.
 
 The saga runs only for a task in the form of release 0.9.0, which has a *post*: a durable message
-that starts the saga. See `legacy.py`. Stored posts and sagas rely on the saga's parameters, and on
-the names of the saga and its steps, so do not change those.
+that starts the saga. See `legacy_takeover.py`. Stored posts and sagas rely on the saga's
+parameters, and on the names of the saga and its steps, so do not change those.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from __future__ import annotations
 from datetime import datetime  # noqa: TC003 - the saga's annotations are read
 
 from clusterkit import DurableEntity, Rejected, TaskRun, saga
-from clusterkit.django.legacy import move_to_queue
+from clusterkit.django.legacy_takeover import move_to_queue
 from clusterkit.django.options import GRACE
 from clusterkit.django.pool import pools
 from clusterkit.django.threads import in_thread

@@ -82,7 +82,8 @@ class QueueHandle:
         """Whether this host may start the queue's tasks.
 
         The host must have finished starting, be online, and not be draining. It also must not be
-        a *standby*, which is a host that leaves the queue to other hosts that it cannot reach.
+        a *standby*. A host is a standby if the database shows that other hosts already run the
+        queue, but it cannot reach them over the network.
         """
         host, runtime = self._host, self._host.runtime
         hosts = runtime.router.placement.kinds.get(self._kind, ())
@@ -102,8 +103,8 @@ class QueueHandle:
     async def slot(self, is_wanted: Callable[[], bool]) -> AsyncIterator[QueueSlot]:
         """Wait for a slot, and hold it during the `async with` block.
 
-        If the host shuts down or leaves the cluster, it waits for the block to end, for at most the
-        `grace` of the queue's saga.
+        If the host shuts down or leaves the cluster, it waits for the block to end. Each queue is
+        registered as an entity class, and the `grace` of that class's saga limits this wait.
 
         The block is also entered without a valid slot, if `is_wanted()` or `works` turns false
         during the wait. So check `may_start` before each task, including the first.

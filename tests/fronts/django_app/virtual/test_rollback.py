@@ -1,11 +1,13 @@
 """The reverse migration gives each task a post, which a host takes over again."""
 
+import pkgutil
 from math import inf
 
 import trio
 from django.db.migrations.loader import MigrationLoader
 
 from clusterkit.django.database import database, records
+from clusterkit.django.queued_task import QueuedTask
 from tests.fronts.django_app.virtual.shops import in_shop, until
 
 
@@ -54,6 +56,20 @@ async def test_a_rollback_that_is_called_off_repeats_no_running_task(shop):
 
 
 @in_shop
+async def test_a_rollback_that_is_called_off_waits_for_an_unsaved_outcome(shop):
+    await shop.busy_host_and_idle_one({"per_host": 2})
+    shop.store.down("one")
+    shop.release("long")
+    migrate(back=True)
+    migrate()
+    await trio.sleep(60)
+    assert not shop.store.execute("select 1 from ck_post")  # `two` has the saga
+    shop.store.up()
+    await until(lambda: not sagas_and_posts(shop))
+    assert (await shop.finish(), shop.places("long")) == ({"SUCCESSFUL": 1}, ["one"])
+
+
+@in_shop
 async def test_the_pause_of_a_task_does_not_grow_during_a_rollback(shop):
     await shop.host()
     shop.enqueue("waiting")
@@ -83,3 +99,8 @@ async def test_a_backlog_is_taken_over_in_a_few_writes(shop):
     await shop.host()
     await until(lambda: not records().filter(due=None).exists())
     assert 0 < len(writes) < 10
+
+
+@in_shop
+async def test_a_supervisor_of_the_previous_release_still_finds_the_class(shop):
+    assert pkgutil.resolve_name("clusterkit.django.legacy:QueuedTask") is QueuedTask
