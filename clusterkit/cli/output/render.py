@@ -29,10 +29,6 @@ from clusterkit.text.units import long_age
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-_STATES: Final = {"left": "stopped"}
-"""Words for people in place of a member's state. A node that has left the ring is not
-listed; a member that is `left` has only shut down."""
-
 
 @frozen(kw_only=True)
 class CommandResult:
@@ -138,13 +134,11 @@ def _tree(result: CommandResult) -> str:
     if result.options.get("points"):
         points = [[p["key"], p["value"]["id"]] for p in result.data["tree"]]
         return f"{summary}\n{table(['POSITION', 'NODE'], points, result.style)}"
-    states = {row["id"]: row["state"] for row in result.beside.get("members", ())}
-    rows = []
-    for node, weight in sorted(weights.items()):
-        state = states.get(node.id, NOTHING)
-        rows.append(
-            [node.id, str(node.address), str(weight), _STATES.get(state, state)]
-        )
+    states = {m["id"]: _word_for(m["state"]) for m in result.beside.get("members", ())}
+    rows = [
+        [node.id, str(node.address), str(weight), states.get(node.id, NOTHING)]
+        for node, weight in sorted(weights.items())
+    ]
     columns = ["NAME", "ADDRESS", "WEIGHT", "STATE"]
     return f"{summary}\n{table(columns, rows, result.style, numbers=['WEIGHT'])}"
 
@@ -277,12 +271,20 @@ def _field(value: Any) -> str:
     return value if isinstance(value, str) and value else json.dumps(value)
 
 
+def _word_for(state: str) -> str:
+    """Return a member's state for people.
+
+    A node that has left the ring is not listed, so a member that is `left` has only shut down.
+    """
+    return "stopped" if state == "left" else state
+
+
 def _members(result: CommandResult) -> str:
     rows = [
         [
             row["id"],
             str(NodeInfo.from_json(row).address),
-            _STATES.get(row["state"], row["state"]),
+            _word_for(row["state"]),
             long_age(row["since"]),
             NOTHING if row["phi"] is None else f"{row['phi']:.1f}",
         ]
@@ -310,7 +312,7 @@ def _seen(row: Mapping[str, Any]) -> str:
         return f"silent for {row['silence']:.1f} s{phi}; probed through {through}"
     by = ", ".join(row["suspected_by"])
     suspected = f", suspected by {by}" if by else ""
-    what = _STATES.get(row["what"], row["what"])
+    what = _word_for(row["what"])
     return f"{what}, reported by {row['told_by']}{suspected}"
 
 

@@ -63,7 +63,7 @@ CONNECTION_OPTIONS: Final = (
     ),
     Option(
         flags=("-H", "--hostname"),
-        help="The host of the node, without its port.",
+        help="The host of the node. Give its port with -p.",
         kind=WordKind.HOST,
         default=DEFAULT_HOST,
     ),

@@ -58,7 +58,7 @@ def _kind(word: str) -> str:
 
 def _host(word: str) -> str:
     if re.fullmatch(r"(\[.*\]|[^:]+):\d+", word):
-        raise ConfigError(f"{word!r} includes a port; give the host and the port apart")
+        raise ConfigError(f"{word!r} includes a port; give only the host here")
     return check_host(word.removeprefix("[").removesuffix("]"))
 
 

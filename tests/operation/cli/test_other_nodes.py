@@ -166,7 +166,7 @@ async def test_a_node_that_has_left_names_the_ring_to_join(at_foo, foo, bar):
     await at_foo("leave")
     ran = await at_foo("meet", bar.address, terminal=True)
     assert ran.status == 1
-    assert f"join one first (it has left '{ring}')" in ran.err
+    assert f"join one first, such as its former ring '{ring}'" in ran.err
     await at_foo("join", ring)
     assert (await at_foo("meet", bar.address)).data is True
 
