@@ -1,6 +1,6 @@
 """The releases with which the comparisons of casts, loads, sagas and backlogs play."""
 
-RELEASES = {"0.10.0": "8f0452e0", "0.9.0": "b00fbb14"}
+RELEASES = {"0.11.0": "daf090d4", "0.10.0": "8f0452e0"}
 """The commits of the two latest releases, newest first."""
 
 LATEST = next(iter(RELEASES))
