@@ -168,14 +168,19 @@ async def test_a_node_that_has_left_names_the_ring_to_join(at_foo, foo, bar):
     assert ran.status == 1
     assert f"join one first, such as its former ring '{ring}'" in ran.err
     await at_foo("join", ring)
-    assert (await at_foo("meet", bar.address)).data is True
+    assert (await at_foo("meet", bar.address)).status == 0
+    assert foo.gossip.is_member("bar")
 
 
-async def test_inspect_shows_the_states_only_on_a_terminal(at_foo, foo, bar):
-    before = (await at_foo("inspect")).out
-    async with foo.events(MemberLeft) as events:
-        await bar.shutdown()
-        await anext(events)
+async def test_inspect_shows_the_states_only_on_a_terminal(
+    at_foo, foo, start_node, home
+):
+    async with foo.events(MemberUp, MemberLeft) as events:
+        async with start_node("bar", state=home / "bar.state") as bar:
+            await foo.meet(bar.address)
+            assert await anext(events) == MemberUp("bar")
+            before = (await at_foo("inspect")).out
+        assert await anext(events) == MemberLeft("bar")
     rows = (await at_foo("inspect", terminal=True)).out.splitlines()[2:]
     assert [row.split()[::3] for row in rows] == [["bar", "stopped"], ["foo", "alive"]]
     assert (await at_foo("inspect")).out == before

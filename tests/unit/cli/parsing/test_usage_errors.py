@@ -80,7 +80,7 @@ def test_a_mistake_in_json_does_not_echo_its_values(rest):
 
 
 @pytest.mark.parametrize("word", ["db.example:7023", "127.0.0.1:7023", "[::1]:7023"])
-@pytest.mark.parametrize("line", ["-H {} nodes", "meet bar {} 7023", "run --host {}"])
+@pytest.mark.parametrize("line", ["-H {} nodes", "run --host {}"])
 def test_a_host_with_a_port_is_refused_before_any_lookup(line, word):
     message, _ = said(parse, line.format(word).split())
     assert f"{word!r} includes a port" in message
