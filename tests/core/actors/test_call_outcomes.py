@@ -137,6 +137,22 @@ async def test_a_call_whose_host_is_killed_is_not_repeated(sim, kind):
 @Promise("call-at-most-once")
 @Promise("call-ends-in-time")
 @to_each
+@pytest.mark.parametrize("sender", ["b", "web"])
+@once
+async def test_a_call_that_has_run_unacknowledged_is_not_repeated(sim, kind, sender):
+    node, to, ran = await start(sim, kind, sender, names="ab")
+    sim.delay("a", sender, 0.08)  # the host is killed before a round trip has passed
+    async with failing(NodeDown, node, to, "work", "cut", 1) as errors:
+        assert ran == ["cut"]
+        await sim.crash("a")
+        await sim.restart("a")
+    await trio.sleep(10)
+    assert (errors[0].outcome, ran) == ("unknown", ["cut"])
+
+
+@Promise("call-at-most-once")
+@Promise("call-ends-in-time")
+@to_each
 @from_each
 @once
 async def test_the_calls_that_a_crash_ends_are_not_repeated(sim, kind, sender):

@@ -157,6 +157,16 @@ async def test_after_20_crashes_in_a_row_the_other_kept_casts_are_dropped(sim):
 
 
 @Promise("casts-survive-crash")
+@once
+async def test_many_bad_casts_between_good_ones_cost_only_themselves(sim):
+    a = await sim.start("a", actors={"worker": worker(done := [], keep_casts=True)})
+    for n in range(30):
+        await put_all(a, ["bad", n])
+    await until(lambda: 29 in done or a.statistics().dropped)
+    assert (done, restarts(a)) == (list(range(30)), 30)
+
+
+@Promise("casts-survive-crash")
 @pytest.mark.parametrize("concurrent", [False, True])
 @pytest.mark.parametrize("begins", ["init", "timer"])
 @once

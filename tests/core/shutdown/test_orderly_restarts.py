@@ -268,6 +268,37 @@ async def test_returned_casts_keep_their_order_across_a_broken_connection(sim):
 
 @Promise("cast-is-handled")
 @once
+async def test_unsent_casts_stay_behind_returned_ones(sim):
+    seen = []
+    a, b = await pair(sim, {"slow": sink([], ending=3), "sink": sink(seen)}, disk=True)
+    b.drain()
+    await trio.sleep(0.1)
+    sim.delay("a", "b", 0.1)
+    for n in range(200):  # more bytes than may be under way at once
+        await a.cast("sink@b", "put", n, bytes(30_000))
+    await sim.stop("b")
+    await sim.restart("b")
+    await eventually(lambda: len(seen) >= 200)
+    assert seen == list(range(200))
+
+
+@Promise("shutdown-loses-no-work")
+@Promise("cast-is-handled")
+@once
+async def test_a_large_returned_cast_reaches_the_next_run_whole(sim):
+    seen, large = [], sim.generator("cast").randbytes(200_000)
+    a, b = await pair(sim, {"slow": sink([], ending=1), "sink": sink(seen)}, disk=True)
+    b.drain()
+    await trio.sleep(0.1)
+    await a.cast("sink@b", "put", large)
+    await sim.stop("b")
+    assert not seen
+    await sim.restart("b")
+    assert await eventually(lambda: seen) == [large]
+
+
+@Promise("cast-is-handled")
+@once
 async def test_a_returned_cast_keeps_its_values_and_metadata(sim):
     seen, tenants, value = [], [], {"price": Decimal("1.10"), "at": (1, {2})}
 
