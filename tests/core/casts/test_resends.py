@@ -128,6 +128,21 @@ async def test_a_restarting_callee_answers_when_it_is_back(sim, disk):
 @Promise("call-from-cast-waits")
 @pytest.mark.parametrize("disk", [True, False])
 @once
+async def test_each_restart_of_a_callee_is_waited_for(sim, disk):
+    actors = {"caller": caller(sim, outcomes := [])}, {"sink": sink([])}
+    a, _ = await two_nodes(sim, *actors, disk=disk)
+    for _ in range(2):
+        await sim.stop("b")
+        await a.cast("caller", "by_cast", "sink@b", 5)
+        await trio.sleep(1)
+        await sim.restart("b")
+        await trio.sleep(31)  # so b is no longer expected back from that restart
+    assert [answer for answer, _ in outcomes] == [0, 0]
+
+
+@Promise("call-from-cast-waits")
+@pytest.mark.parametrize("disk", [True, False])
+@once
 async def test_a_timeout_of_30_s_covers_a_restart_that_is_nearly_as_long(sim, disk):
     actors = {"caller": caller(sim, outcomes := [])}, {"sink": sink([])}
     a, _ = await two_nodes(sim, *actors, disk=disk)
