@@ -140,6 +140,28 @@ def test_a_member_with_an_old_state_does_not_restore_a_removed_node(sim_seed):
 
 
 @Promise("membership-is-stable")
+def test_an_old_state_does_not_restore_a_node_that_told_of_its_leave_late(sim_seed):
+    async def main(sim):
+        a, _, c, _ = await form(sim, "abcd", disk=True)
+        await sim.crash("d")
+        sim.partition({"a"})
+        await c.gossip.leave()
+        await sim.crash("b")  # the only member that knows of the leave
+        await sim.crash("c", silent=True)  # with the farewell that is under way to a
+        await sim.restart("c")
+        sim.heal()
+        await until(lambda: members(a) == "abd", 30)
+        await sim.stop("c")  # so it cannot tell of its leave again
+        await trio.sleep(10)
+        d = await sim.restart("d")
+        assert members(d) == "abcd"
+        await quiet(sim)
+        assert members(a) == members(d) == "abd"
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("membership-is-stable")
 @pytest.mark.parametrize("outage", ["crash", "partition"])
 def test_a_removal_is_remembered_for_seven_days(sim_seed, outage):
     async def main(sim):

@@ -11,6 +11,7 @@ from clusterkit.core.ring.local_state import MAX_OWED, LocalState
 from clusterkit.core.ring.registers import MAX_NAMES, NameEntry, Stamp
 from clusterkit.core.ring.state import RingState
 from clusterkit.names import NodeInfo
+from tests.promises import Promise
 
 B = NodeInfo("b", "host", 2)
 C = NodeInfo("c", "host", 3)
@@ -214,6 +215,7 @@ def test_clock_has_only_names_of_the_map():
     assert local.state.clock.nodes() == {"a"}
 
 
+@Promise("ring-change-holds")
 def test_corrected_address_keeps_the_weight():
     local, other = make(), make("b")
     other.add_members({NodeInfo("a", "elsewhere", 9): 5})
