@@ -74,7 +74,7 @@ def test_the_page_of_the_package_has_no_relative_links(first_run: FirstRun) -> N
     assert "docs/index.md" in run.stdout
     targets = LINK.findall(run.stdout)
     assert targets
-    assert [t for t in targets if not t.startswith("https://")] == []
+    assert [t for t in targets if not t.startswith(("https://", "#"))] == []
 
 
 @pytest.mark.full  # the recorded time leaves out the installation in `first_run`
