@@ -275,7 +275,7 @@ HANGING_LOSER = Program(
 """No outcome comes between the ends of its two losers."""
 
 CUT_LOSER = Program(
-    0,
+    1,
     (
         Node(1, "child", kind="undo", parts=(
             Node(2, "race", (
@@ -393,7 +393,7 @@ RULES = {
         returns_later(TakingWaits, "try_to_keep", True), "facts", 56
     ),
     "no try begins after its deadline": Rule(
-        returns(PassedDeadlines, "add"), "deadlines", 12
+        returns(PassedDeadlines, "add"), "deadlines", 93
     ),
 }
 
