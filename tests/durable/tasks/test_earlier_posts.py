@@ -198,6 +198,23 @@ async def test_a_failing_post_holds_it_until_the_rollback(sim, caplog, form, idl
 
 @Promise("post-beats-deadline")
 @once
+async def test_a_later_post_that_waits_behind_it_does_not_hide_it(sim):
+    shop = Shop("timeout", "trio", deadline=3)
+    await shop.open(sim)
+    await eventually(lambda: shop.starts)
+    shop.error = OSError()
+    await shop.send()
+    await trio.sleep(4)
+    await shop.send()
+    await trio.sleep(30)
+    posts = sim.store(STORE).execute("select due = 0 from ck_post order by id")
+    assert (posts, shop.ends) == ([(0,), (1,)], {})
+    shop.error = None
+    assert await shop.ended() == {"k": "confirmed"}
+
+
+@Promise("post-beats-deadline")
+@once
 async def test_a_later_post_that_fails_too_does_not_hide_it(sim):
     shop = Shop("timeout", "trio", deadline=3)
     await shop.open(sim)
