@@ -102,6 +102,13 @@ def test_a_former_members_meeting_may_bring_the_last_member_back(departure):
     assert_faultless(world.play("b.leave() settle()"), "a b c")
 
 
+def test_a_rejoin_through_a_former_member_may_bring_the_last_member_back():
+    """That is the same limit. Here `a` has not heard of its own removal yet."""
+    world = World(["abc"]).play("a.remove_dead(c) a>b b.remove(a) lose()")
+    assert_faultless(world.play("c.gossip() c>a a>c b.leave() settle()"), "a bc")
+    assert_faultless(world.play("b.leave() settle()"), "a b c")
+
+
 @pytest.mark.parametrize(
     "history",
     ["a.find(c) a.leave() b.leave()", "d.find(c) a.leave() a>b b.leave()"],
