@@ -39,6 +39,25 @@ def test_a_node_that_has_come_back_stays_out_after_the_next_removal(source, firs
     assert story[-1].endswith("a:ab b:ab c:c")
 
 
+@pytest.mark.parametrize("removals", [("cb", "ac"), ("ac", "cb")], ids=" ".join)
+def test_seeds_may_bring_back_a_removed_node_that_has_removed_a_member(removals):
+    """That takes a race when the partition heals. The remedy is another removal."""
+    steps = (
+        Step(0.0, "partition", "c", "c", 0.0),
+        *(Step(15.0, "remove", name, by, 0.0) for name, by in removals),
+        Step(15.0, "heal", "c", "c", 0.0),
+        Step(60.0, "remove", "c", "b", 0.0),
+    )
+    for seed in range(100):
+        schedule = Schedule(seed, "seeds", "abc", "", steps)
+        faults, story = play(schedule)
+        assert not faults, report(schedule, faults, story)
+        assert story[-1].endswith("a:ab b:ab c:c")
+        if story[-3].endswith("c:abc"):  # c was a member again at the last removal
+            return
+    pytest.fail("c was never back")
+
+
 def test_two_nodes_that_have_moved_need_not_find_each_other_without_a_source():
     steps = [("crash", "a"), ("hang", "b"), ("move", "a")]
     steps = tuple(Step(3.0, kind, name, "", 0.0) for kind, name in steps)
