@@ -59,6 +59,23 @@ class Pair:
         used = f"{self.old.shape.style} as {', '.join(self.old.uses)}"
         return f"{used}: {'; '.join(self.changes)}{version}"
 
+    def fills_forbidding_model(self):
+        """Return whether a model with `extra="forbid"` gains a container with a default.
+
+        A drawn container is never empty, and its meaning is a list.
+        """
+        old, new = (
+            {one.id: one for one in release.shape.walk() if isinstance(one, Record)}
+            for release in (self.old, self.new)
+        )
+        return any(
+            member.id not in {one.id for one in old[key].members}
+            and any(isinstance(meaning, list) for meaning in member.default)
+            for key in old.keys() & new.keys()
+            if old[key].style == "forbid"
+            for member in new[key].members
+        )
+
 
 class Drawer:
     def __init__(self, rng, styles):
