@@ -74,6 +74,20 @@ def test_a_removed_node_need_not_find_members_that_have_moved_without_a_source()
     assert story[-1].endswith("a:ab b:b")
 
 
+def test_a_former_process_stays_if_no_running_member_has_known_its_successor():
+    steps = (
+        Step(3.0, "partition", "d", "a", 0.0),
+        Step(3.0, "hang", "d", "a", 0.5),
+        Step(0.0, "partition", "b", "c", 0.0),
+        Step(3.0, "hang", "b", "a", 5.0),
+        Step(15.0, "hang", "c", "d", 20.0),
+    )
+    schedule = Schedule(16740781, "seeds", "abcd", "d", steps)
+    faults, story = play(schedule)
+    assert not faults, report(schedule, faults, story)
+    assert story[-2].endswith("the new process of d is refused, and is stopped")
+
+
 def test_a_former_process_on_the_other_side_of_a_partition_may_go_on():
     steps = (
         Step(0.0, "partition", "c", "a", 0.0),
