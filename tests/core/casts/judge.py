@@ -142,7 +142,10 @@ def returns_are_needed(ledger, history):
     """Shutdown: a node returns casts for lack of time only if its work does not fit."""
     for report in ledger.reports:
         is_claimed = (report.fate, report.reason) == ("returned", "out_of_time")
-        if is_claimed and not history.overran(report.run, report.at):
+        if is_claimed and not (
+            history.overran(report.run, report.at)
+            or history.has_returned_only_new_casts(report)
+        ):
             yield f"{report}, after {report.at - report.run.ending:.2f} s"
 
 
