@@ -3,15 +3,16 @@
 import json
 from collections import Counter
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import combinations
 from math import ceil, inf
 from typing import NamedTuple
+from unittest.mock import patch
 
 import pytest
 import trio
 
-from clusterkit import Limit
+from clusterkit import ClusterNode, Limit
 from clusterkit.django.database import records
 from clusterkit.errors import StoreDown
 from tests.fronts.django_app.virtual.entries import (
@@ -57,6 +58,8 @@ class Life:
     ready: float = inf
     leaving: float = inf
     ended: float = inf
+    scheduled: dict = field(default_factory=dict)
+    """When it has first started each entry's job. It may wait for other hosts before that."""
 
 
 class Record(NamedTuple):
@@ -88,6 +91,16 @@ class History:
         self.lives, self.current, self.faults = [], {}, []
 
     async def run(self):
+        once = ClusterNode.once
+
+        def noted(node, name, *args, **options):
+            self.current[node.name].scheduled.setdefault(name, self.sim.wall())
+            return once(node, name, *args, **options)
+
+        with patch.object(ClusterNode, "once", noted):
+            await self.play()
+
+    async def play(self):
         rng, shop = self.rng, self.shop
         shop.errors["failing"] = OSError
         shop.store.latency(rng.choice([0, 0.01, 0.05]))
@@ -259,13 +272,14 @@ class Audit:
         have, intervals = {row.due for row in self.rows}, {n for _, n in self.lives}
         known = inf  # from when on the store surely knows the entry
         for life, every in self.lives:
+            start = max(life.ready + 1, life.scheduled.get(self.name, 0))
             for moment in range(ceil(life.ready), int(min(life.leaving, end)) - CHANCE):
                 due, until = moment - moment % every, moment + CHANCE
                 if not self.is_undisturbed(moment, until):
                     continue
                 known = min(known, until)
                 # After a change of the times, a host makes up none from before its start.
-                is_wanted = due > (known if len(intervals) == 1 else life.ready + 1)
+                is_wanted = due > (known if len(intervals) == 1 else start)
                 is_latest = all(until - until % n <= due for n in intervals)
                 is_held = any(
                     r.enqueued <= until and moment <= r.finished for r in self.rows
