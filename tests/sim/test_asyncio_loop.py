@@ -7,6 +7,7 @@ import gc
 import socket
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
 import anyio
@@ -16,7 +17,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, aio, call, cast, create_client
-from clusterkit.errors import ClusterError, ConfigError, RemoteFault
+from clusterkit.errors import CallTimeout, ClusterError, ConfigError, RemoteFault
 from clusterkit.testing import simulate, simulated
 from tests.promises import Promise
 
@@ -362,6 +363,11 @@ async def waits_for_the_loop_in_a_thread():
         sleep.close()
 
 
+async def starts_a_thread():
+    # Not through anyio: it reuses the idle threads of earlier tests in this process.
+    threading.Thread(target=int).start()
+
+
 async def handles_a_signal():
     asyncio.get_running_loop().add_signal_handler(15, print)
 
@@ -379,7 +385,7 @@ REFUSED = {
     "asyncpg": (lambda port: asyncpg.connect(host=HERE, port=port), "a socket"),
     "process": (lambda _: asyncio.create_subprocess_exec("true"), "a subprocess"),
     "signal": (lambda _: handles_a_signal(), "a signal handler"),
-    "thread": (lambda _: anyio.to_thread.run_sync(int), "a thread"),
+    "thread": (lambda _: starts_a_thread(), "a thread"),
     "back": (lambda _: waits_for_the_loop_in_a_thread(), "run_coroutine_threadsafe"),
     "node": (lambda _: creates_a_real_node(), "a thread"),
 }
@@ -404,6 +410,22 @@ def test_what_cannot_be_simulated_says_so_at_once(name, port):
 
     with pytest.raises(RemoteFault, match=f"a uses {what}.* simulated: pass .* a fake"):
         simulate(main, limit=1)
+
+
+def test_a_thread_that_already_exists_cannot_wake_the_actor():
+    async def hands_over():
+        loop, done = asyncio.get_running_loop(), asyncio.Event()
+        wait([pool.submit(loop.call_soon_threadsafe, done.set)])
+        await done.wait()
+
+    async def main(sim):
+        await (await worker(sim, hands_over)).call(Worker.work)
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(int).result()  # starts the pool's only thread
+        with pytest.raises(CallTimeout) as error:
+            simulate(main)
+    assert "a uses a thread other than asyncio.to_thread's" in notes_of(error)
 
 
 @pytest.mark.parametrize("is_failing", [True, False])
