@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio  # noqa: TID251
 import gc
+import re
 import socket
+import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -410,6 +412,33 @@ def test_what_cannot_be_simulated_says_so_at_once(name, port):
 
     with pytest.raises(RemoteFault, match=f"a uses {what}.* simulated: pass .* a fake"):
         simulate(main, limit=1)
+
+
+ANYIO_PROGRAM = """
+import anyio
+from clusterkit import aio, call
+from clusterkit.testing import simulate
+
+class Worker(aio.GenServer):
+    @call
+    async def work(self):
+        return await anyio.to_thread.run_sync(int)
+
+async def main(sim):
+    node = await sim.start("a", actors={"w": Worker})
+    await node.call("w", "work")
+
+simulate(main, limit=1)
+"""
+
+
+def test_a_new_thread_of_anyio_is_refused_at_once():
+    # In a new process, where anyio has no idle thread to reuse.
+    command = [sys.executable, "-c", ANYIO_PROGRAM]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    refusal = "RemoteFault: .*a uses a thread.* simulated: pass .* a fake"
+    assert re.search(refusal, done.stderr), done.stderr
 
 
 def test_a_thread_that_already_exists_cannot_wake_the_actor():
