@@ -74,7 +74,8 @@ class StepCommits:
         self.loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Latch] = self.loop.new_event
         self.ask = partial(self.loop.ask, tasks.server)
-        self.runs_undoable_method = record.undoes and not record.is_undoing
+        has_undos = record.undoes or record.is_adopting
+        self.runs_undoable_method = has_undos and not record.is_undoing
         self.is_stopped = False
         self._awaited: dict[Latch, None] = {}
         self._is_refused = False  # whether `begin_turn` has found the task ended

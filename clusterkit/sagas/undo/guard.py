@@ -115,7 +115,10 @@ class StepGuard:
             if stored and stored.is_open and record.acted(name):
                 row = with_stored_values(self._runner, row, stored)
             self._undeclared = row
-            if stored or record.acted(name) or record.notes_of(name).failed:
+            # Without `undo=True`, an interrupted try has left no row.
+            is_in_doubt = record.is_adopting and not isinstance(verb, ChildStep)
+            has_failed = record.notes_of(name).failed
+            if stored or record.acted(name) or has_failed or is_in_doubt:
                 # The step has begun, and may get no further try that would store the row.
                 self._undeclared = row.noted(number=number)
                 await self._commits.commit(self.declare)
