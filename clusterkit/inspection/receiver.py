@@ -205,7 +205,7 @@ async def _require_no_host(runtime: Runtime, kind: str, members: list[str]) -> N
         if isinstance(answer, dict) and answer.get("kinds"):
             raise Moved(node)
     for node, answer in answers.items():
-        if isinstance(answer, ClusterError) and not isinstance(answer, NoSuchHandler):
+        if isinstance(answer, ClusterError):
             text = f"{node} does not say whether it hosts {kind}: {answer}"
             raise NodeDown(text, "not sent")
 

@@ -65,7 +65,7 @@ async def find(
             if after:
                 raise bad_cursor(after) from error
             raise
-        position, retired = page["next"], retired_of(cls, page.get("history"))
+        position, retired = page["next"], retired_of(cls, page["history"])
         found = (
             Found(key, _state(runtime, cls, key, data, retired))
             for key, data in page["rows"]

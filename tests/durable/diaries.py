@@ -80,7 +80,7 @@ async def host(sim, cls=Diary, name="a", middleware=(), **config):
 
 
 def plain(node, event, *args, key="k", at="a"):
-    """Call as an earlier release does: once, and without `_turn`."""
+    """Call as for a kind that is not durable: once, and without `_turn`."""
     return node._runtime.call(at, f"diary/{key}", event, args, {}, None)
 
 

@@ -139,7 +139,7 @@ async def test_a_removal_of_reminders_hides_no_log(sim, rows):
     sim.store(STORE).execute(f"delete from ck_reminder where {rows}")
     await kept.call(Journal.do, ("append", "b"))
     await later.call(Journal.do, ("append", "c"))
-    # This is how release 0.2.0 deletes an entity.
+    # This deletes the entity without touching its logs, and without marking a control row.
     sim.store(STORE).execute("update ck_state set value = null where key = 'later'")
     sim.store(STORE).execute(
         "delete from ck_reminder where key > :low and key < :high",

@@ -1,4 +1,4 @@
-"""A middleware's crash is a crash, also as an earlier release sends and stores it."""
+"""A middleware's crash is a crash, also if a stored answer holds it as a rejection."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from tests.promises import Promise
 
-from .tills import STORE, Till, cluster, script
+from .tills import STORE, Till
 
 once = simulated(seeds=[0])
 
 
 def old_crash():
-    """Return the error that earlier releases make of a middleware's crash."""
+    """Return the rejection as which a stored answer may hold a middleware's crash."""
     error = Rejected("middleware failed: OSError: away")
     error.code = "middleware_failed"
     return error
@@ -48,16 +48,6 @@ async def test_the_caller_gets_a_fault_and_the_key_stays_free(sim):
     ):  # in a call that its handler makes
         await keyed.call(Till.ask, "ann")
     assert await keyed.call(Till.ask, "ann") == 5
-
-
-@Promise("neighbouring-releases-cooperate")
-@once
-async def test_the_rejection_of_an_earlier_host_is_a_fault(sim):
-    web, a = await cluster(sim, "a")
-    script(a, old_crash())
-    with pytest.raises(RemoteFault, match="away") as caught:
-        await web.entity(Till, "ann").call(Till.add, 5)
-    assert caught.value.type == "MiddlewareFailed"
 
 
 @Promise("old-data-opens")

@@ -319,10 +319,13 @@ async def test_a_client_follows_the_owner(sim):
 async def test_invalid_messages_of_a_member_harm_no_host(sim):
     web, a = await hosts(sim, "a")
     await cart(web).call(Cart.add, 1)
-    junk = [None, 5, "cart/", ["cart/k"], ["cart/k", [1], []], ["x/k", [], []]]
+    junk = [None, 5, "cart/", ["cart/k"], ["cart/k", [], []]]
+    junk += [["cart/k", [1], [], None], ["x/k", [], [], None]]
     assert await web.call("_entities@a", "take", junk) == [{}] * len(junk)
     assert set(await web.call("_entities@a", "give", junk, 1)) == {"wait"}
-    await web.call("_entities@a", "give", [["cart/k", [], [b"\xc1", b"\x91\x01"]]], 2)
+    await web.call(
+        "_entities@a", "give", [["cart/k", [], [b"\xc1", b"\x91\x01"], None]], 2
+    )
     with pytest.raises(Rejected):
         await web.call("_entities@a", "take", "cart/k")
     with pytest.raises(NoSuchActor):

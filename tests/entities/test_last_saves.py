@@ -181,7 +181,7 @@ async def test_entities_that_cannot_save_do_not_fill_the_memory(sim):
 
 @Promise("move-loses-nothing")
 @once
-async def test_it_stays_if_the_next_host_is_of_an_earlier_release(sim):
+async def test_it_stays_if_the_next_host_cannot_take_over_a_save(sim):
     web, a, b = await hosts(sim, "ab", store=STORE)
     b._features.announcements.withdraw("_cut_off")
     key = key_at(web, "a")
@@ -201,5 +201,5 @@ async def test_it_stays_if_the_next_host_is_of_an_earlier_release(sim):
     "save", [1, [], [-1, b"", []], [True, b"", []], [1, "", []], [1, None, [""]]]
 )
 def test_a_transfer_with_an_invalid_save_is_refused(save):
-    assert read_transfer(["cart/k", [], []]) is not None
+    assert read_transfer(["cart/k", [], [], None]) is not None
     assert read_transfer(["cart/k", [], [], save]) is None

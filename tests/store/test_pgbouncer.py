@@ -56,7 +56,7 @@ async def test_notices_for_the_session_of_another_client_are_not_kept(
 
     with PgBouncer(pgbouncer_program, postgres, default_pool_size=1) as pooler:
         with pooler.connect() as other:
-            other.execute("listen ck_notice")  # as earlier releases do
+            other.execute("listen ck_notice")
         async with node_with(pooler.fresh_url()) as node:
             before = kept()
             for _ in range(5):

@@ -49,8 +49,7 @@ class Transfer(NamedTuple):
 def read_transfer(item: Any) -> Transfer | None:
     """Return an item of a `give`; None if it is not valid."""
     match item:
-        case [str(name), list(values), list(casts), *optional]:
-            save = optional[0] if optional else None
+        case [str(name), list(values), list(casts), save, *_]:
             if _are_bytes([*values, *casts]) and _is_last_save(save):
                 return Transfer(name, values, casts, save)
     return None

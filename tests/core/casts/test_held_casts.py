@@ -246,7 +246,7 @@ async def test_held_casts_are_reported_if_their_link_is_dropped(sim):
 async def test_a_peer_that_holds_nothing_is_refused_beyond_its_allowance(
     sim, monkeypatch
 ):
-    monkeypatch.setattr(Peer, "hold_casts", lambda *_: [])  # as earlier releases
+    monkeypatch.setattr(Peer, "hold_casts", lambda *_: [])
     a, b = await two(sim)
     b._runtime.backpressure._casts = 149
     await backlog(sim, a, b, 200)

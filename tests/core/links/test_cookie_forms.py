@@ -22,7 +22,7 @@ def test_nodes_with_the_same_secret_in_another_form_meet(one, other):
 
 
 @pytest.mark.parametrize("upgraded", ["a", "b"])
-def test_a_node_of_an_earlier_release_has_only_the_value_as_it_was_given(upgraded):
+def test_a_node_that_has_only_the_value_as_it_was_given_is_met(upgraded):
     async def main(sim):
         for name in "ab":
             await sim.start(name, cookie="monster\n")

@@ -133,7 +133,7 @@ async def test_a_repeat_after_a_crash_has_the_same_message_id(sim):
 
 @Promise("neighbouring-releases-cooperate")
 @simulated(seeds=[0])
-async def test_the_row_keeps_the_digest_of_all_values_for_older_releases(sim):
+async def test_the_row_has_both_digests_and_is_read_with_only_the_first(sim):
     local, _ = await refs(sim)
     payment, store = request(), sim.store("db")
     await local.idempotent("k").call(DrawnAccount.pay, payment)

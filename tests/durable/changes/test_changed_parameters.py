@@ -171,7 +171,7 @@ async def test_the_names_neither_show_in_metadata_nor_displace_it(sim, count):
     post = shop.depot, "sql", shop.depot.book, *shop.args
     await by_sql(sim, metadata=metadata)(*post)
     [(data,)] = sim.store("db").execute("select data from ck_post")
-    assert received(msgpack.unpackb(data)[3]).items() >= metadata.items()  # as on 0.6.0
+    assert received(msgpack.unpackb(data)[3]).items() >= metadata.items()
     await sim.stop("a")
     await sim.start("a", entities=shop.classes, store="db", middleware=[seen := Seen()])
     await eventually(lambda: seen.metadata)

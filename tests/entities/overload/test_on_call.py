@@ -74,7 +74,7 @@ async def test_a_node_that_refuses_calls_is_marked_until_it_recovers(sim):
 
 
 @once
-async def test_a_report_of_an_earlier_release_counts_as_calm(sim):
+async def test_a_report_without_its_optional_keys_counts_as_calm(sim):
     world = Mailers(sim)
     plain = to_plain(await overview_of(await world.start()).snapshot(None))
     report = plain["members"][0]["report"]

@@ -482,14 +482,3 @@ async def test_a_large_entry_waits_for_the_next_page(foo, ann):
             partial(log_pages._read_parts, "chat", rest, {}, 2000)
         )
         assert len(part["entries"]) == 1
-
-
-async def test_an_import_stops_at_a_node_that_ignores_logs(ann, import_, monkeypatch):
-    async def without_logs(self, action, /, *, parts=None, logs=None, **values):
-        return await ask(self, action, **values)
-
-    ask = Invocation.ask
-    monkeypatch.setattr(Invocation, "ask", without_logs)
-    ran = await import_([state(), log(1, 1), entry(1)])
-    assert "the connected node has a release without logs; upgrade it" in str(ran)
-    assert await texts(ann) == []

@@ -1,4 +1,4 @@
-"""Commands about another node than the connected one, and earlier releases of both."""
+"""Commands about another node than the connected one, and nodes that lack a command."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class EarlierServer(CommandServer):
 
     @command
     async def actors(self):
-        return actor_rows(self._process.runtime.registry, "command")
+        return actor_rows(self._clusterkit_process.runtime.registry, "command")
 
 
 async def test_the_actors_of_another_node_are_shown(at_foo, bar):
@@ -93,15 +93,15 @@ async def test_a_peer_that_asks_nonsense_about_a_cast_gets_an_error(foo, bar, as
     assert await foo.ping("bar") == "pong"
 
 
-async def test_a_cast_to_a_node_of_an_earlier_release_is_sent_unchecked(
+async def test_a_cast_is_sent_unchecked_if_its_node_fails_to_check_it(
     at_foo, foo, start_node, monkeypatch
 ):
-    class EarlierNode(GenServer):
+    class BareNode(GenServer):
         @call
         async def ping(self):
             return "pong"
 
-    monkeypatch.setattr(assembly, "node_actor", lambda *_: EarlierNode())
+    monkeypatch.setattr(assembly, "node_actor", lambda *_: BareNode())
     async with start_node("old", actors={"shop": Shop}) as old:
         await foo.meet(old.address)
         for event in ("close", "clsoe"):

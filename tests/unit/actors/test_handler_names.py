@@ -70,7 +70,7 @@ async def test_each_handler_is_reached_by_the_name_of_its_attribute(at):
 
 def test_an_alias_leaves_the_name_of_the_original():
     assert (Base.fetch.event, Shop.raw.event) == ("fetch", "raw")
-    assert set(Base._handlers) == {"fetch"}
+    assert set(Base._clusterkit_handlers) == {"fetch"}
 
 
 class Discounter(Shop):

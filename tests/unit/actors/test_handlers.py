@@ -66,7 +66,7 @@ def test_the_decorators_may_have_parentheses():
         @cast(concurrent=True)
         async def five(self): ...
 
-    table = Several._handlers
+    table = Several._clusterkit_handlers
     assert [table[n].concurrent for n in ("one", "two", "three", "four", "five")] == [
         False,
         True,
@@ -130,7 +130,7 @@ async def test_a_plain_function_around_an_async_one_can_be_a_handler():
             return n + 1
 
     assert await Traced().add(1) == 2
-    assert 1 in Traced._handlers["add"].calls
+    assert 1 in Traced._clusterkit_handlers["add"].calls
 
 
 @pytest.mark.parametrize("mark", [call, cast])
@@ -161,7 +161,10 @@ def test_every_public_name_of_genserver_is_in_lifecycle():
 async def test_a_function_on_an_instance_may_be_plain_too():
     server = GenServer()
     server.on_call("hello")(lambda name: f"hello {name}")
-    assert await server._handlers["hello"].run(server, ["you"], {}) == "hello you"
+    assert (
+        await server._clusterkit_handlers["hello"].run(server, ["you"], {})
+        == "hello you"
+    )
 
 
 def handler_of(function):

@@ -144,7 +144,7 @@ async def test_a_concurrent_handler_that_has_not_started_is_dropped_with_its_cal
         async def forget(self):
             # The loop has taken the call before this cast, but its task has not run
             # yet.
-            runtime = self._process.runtime
+            runtime = self._clusterkit_process.runtime
             (call_id,) = runtime.here.open_calls
             runtime.inbound_calls.cancel(runtime.here, call_id)
 

@@ -175,7 +175,7 @@ class TestField:
     def test_a_missing_field_is_refused(self, greeting, name):
         values = values_of(greeting)
         del values[name]
-        if name in ("known", "pause"):  # optional: older releases do not send them
+        if name in ("known", "pause"):  # the protocol makes them optional
             assert read_greeting(frame_of(values, mac_of(greeting)))[0] == greeting
             return
         with pytest.raises(ProtocolError, match=f"KeyError\\('{name}'\\)"):

@@ -7,8 +7,6 @@ import pytest
 import trio
 
 from clusterkit import Config, Limit
-from clusterkit.node.overview.serialization import from_plain
-from clusterkit.node.overview.snapshot import LimitRow
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.durable.tasks.sagas import Saga, events, once
 from tests.fronts.web.dashboard.clusters import OPERATOR
@@ -83,9 +81,3 @@ async def test_a_limit_stays_on_an_operators_page_when_it_becomes_idle(sim):
     await trio.sleep(3)
     card = (await page.cards(entities=""))["limits"]
     assert re.findall(r"smtp \w+", card) == ["smtp paused"]
-
-
-def test_a_limit_in_a_snapshot_of_0_6_0_has_no_pause():
-    sent = {"name": "smtp", "waiting": 1, "running": 2, "oldest": 3.0, "stalled": 0.0}
-    row = from_plain(LimitRow, sent)
-    assert (row.paused, row.paused_keys) == (0, 0)

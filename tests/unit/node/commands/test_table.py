@@ -32,7 +32,7 @@ def test_names_are_unique():
 
 
 def test_the_server_has_a_handler_for_each_row():
-    assert set(CommandServer._handlers) == set(ASKED)
+    assert set(CommandServer._clusterkit_handlers) == set(ASKED)
 
 
 @pytest.mark.parametrize("name", ASKED)
@@ -42,7 +42,7 @@ def test_a_handler_takes_the_arguments_of_its_row(name):
     values |= {option.name: 1 for option in command.options if not option.for_view}
     if command.timed:
         values["timeout"] = 1.0
-    CommandServer._handlers[name].check([], values)
+    CommandServer._clusterkit_handlers[name].check([], values)
 
 
 @pytest.mark.parametrize("name", ASKED)

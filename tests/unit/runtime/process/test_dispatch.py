@@ -62,7 +62,14 @@ async def test_an_unknown_cast_is_counted_without_a_restart():
         assert statistics_of(b, "slow").restarts == 0
 
 
-UNREACHABLE = ["init", "terminate", "handle_info", "exit", "_process", "__init__"]
+UNREACHABLE = [
+    "init",
+    "terminate",
+    "handle_info",
+    "exit",
+    "_clusterkit_process",
+    "__init__",
+]
 
 
 @virtual

@@ -163,7 +163,7 @@ async def test_a_call_that_is_slow_or_promised_is_in_no_cycle():
 async def test_a_node_that_cannot_tell_leaves_the_plain_error(answer, caplog):
     async with pair(actors=ACTORS) as (a, b):
         server = b._runtime.local("_node").server
-        del server._clusterkit_handlers[cycles.AWAITED]  # as in earlier releases
+        del server._clusterkit_handlers[cycles.AWAITED]
         if answer is not None:
             server.on_call(cycles.AWAITED)(lambda *_: answer)
         with pytest.raises(CallTimeout, match=BARE):
