@@ -325,19 +325,6 @@ def test_a_role_that_may_only_insert_records_can_enqueue(new_project, postgres):
     assert shop.jobs.echo.enqueue().status == "READY"
 
 
-def test_a_prepared_enqueue_outlasts_both_migrations(new_project, postgres_url):
-    shop = new_project(postgres_url)
-    options = {"server_side_binding": True, "prepare_threshold": 1}
-    shop.settings["DATABASES"]["default"]["OPTIONS"] = options
-    shop.configure()
-    enqueue_each(shop.migrate(), shop.jobs.mail, range(3))
-    for target in "0002", "0003":
-        assert shop.query("select 1 from pg_prepared_statements")
-        shop.manage("migrate", "clusterkit", target)
-        enqueue_each(shop, shop.jobs.mail, range(3))
-    assert (shop.records.count(), shop.records.filter(due=None).count()) == (9, 6)
-
-
 def test_the_pause_of_another_limit_does_not_read_the_records(
     new_project, postgres_url
 ):
@@ -394,21 +381,13 @@ def test_a_reload_lets_a_running_task_finish(new_project):
     host.terminate(), host.wait()
 
 
-def test_a_snapshot_from_before_a_rollback_can_enqueue(new_project, postgres_url):
-    shop = new_project(postgres_url).migrate()
-    with shop.module("django.db.transaction").atomic():
-        shop.query("set transaction isolation level repeatable read; select 1")
-        shop.manage("migrate", "clusterkit", "0002")
-        shop.jobs.echo.enqueue()
-    assert len(shop.query("select 1 from ck_post")) == 1
-
-
 def test_a_locked_record_holds_up_no_other_takeover(new_project, postgres_url):
     shop = new_project(postgres_url).migrate()
     enqueue_each(shop, shop.jobs.mail, range(20))
-    shop.call_command("migrate", "clusterkit", "0002")
-    with shop.migrate().module("django.db.transaction").atomic():
+    shop.module("shop.support").give_posts()
+    with shop.module("django.db.transaction").atomic():
         shop.records.select_for_update().first()
         shop.host()
         until(lambda: len(shop.notes("begin")) == 19)
     until(lambda: not shop.unfinished())
+    assert starts(shop) == dict.fromkeys(range(20), 1)

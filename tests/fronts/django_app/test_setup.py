@@ -147,9 +147,10 @@ def test_without_the_migration_a_host_says_to_migrate(new_project, store_url):
     assert "`manage.py migrate --database default`" in shop.manage(*RUN, status=2)
 
 
-def test_without_the_migration_enqueue_names_the_table(new_project):
-    with raises(".*clusterkit_taskrecord"):
-        new_project().jobs.echo.enqueue()
+def test_without_the_migration_enqueue_names_the_table(new_project, store_url):
+    error = r"(Operational|Programming)Error: .*clusterkit_taskrecord(?s:.*)0003_queue"
+    with raises(error):
+        new_project(store_url).jobs.echo.enqueue()
 
 
 def test_a_host_does_not_start_with_a_mistake_in_the_options(new_project):

@@ -3,6 +3,7 @@
 import sqlite3
 from contextlib import closing, suppress
 from threading import Thread
+from types import new_class
 from uuid import uuid4
 
 from asgiref.sync import async_to_sync
@@ -76,6 +77,20 @@ def enqueue_each(task, names, *args):
     """Enqueue a batch in one transaction, and return its ids."""
     with transaction.atomic():
         return [task.enqueue(name, *args).id for name in names]
+
+
+def give_posts():
+    """Store each task of the default queue as a post and a record without `due`."""
+    from clusterkit import blocking
+    from clusterkit.django.database import database, records
+    from clusterkit.django.queued_task import QueuedTask
+
+    cls = new_class("QueuedTask", (QueuedTask,), {"kind": "tasks.default"})
+    with transaction.atomic():
+        records().update(due=None)
+        for record in records():
+            task = blocking.using(database()).entity(cls, record.id)
+            task.post(QueuedTask.run, record.path, 1, record.run_after)
 
 
 def enqueue_beside_a_writer(task):
