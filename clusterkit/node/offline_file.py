@@ -13,7 +13,7 @@ import trio
 
 from clusterkit.errors import StateError
 from clusterkit.structured_logging import log
-from clusterkit.text.lines import lines_of
+from clusterkit.text.lines import NotText, text_of
 from clusterkit.text.quotes import unquoted
 
 if TYPE_CHECKING:
@@ -56,10 +56,11 @@ class StatusFile:
             return
         try:
             content = await self._disk.read(self._path)
+            word = "online" if content is None else unquoted(text_of(content)).lower()
         except OSError as error:
             raise StateError(f"cannot read {self._path}: {error.strerror}") from error
-        text = " ".join(line.text for line in lines_of(content or b""))
-        word = "online" if content is None else unquoted(text).lower()
+        except NotText as error:
+            raise StateError(f"cannot read {self._path}: {error}") from None
         if word not in {"offline", "online"}:
             raise StateError(
                 f"{self._path} says neither offline nor online; write one of them, or "

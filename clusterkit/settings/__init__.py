@@ -5,6 +5,6 @@ Arguments override the environment, which overrides the file. A relative path in
 starts at the file's folder.
 
 An unknown key or variable is an error, since a misspelt name would leave the default in
-force. All mistakes are reported at once, each with its place. Secrets are never among the
-settings that can be listed.
+force. All wrong settings are reported at once, each with its place. Secrets are never among
+the settings that can be listed.
 """

@@ -23,7 +23,7 @@ from clusterkit.settings.factories import needs_opening
 from clusterkit.settings.middleware import named_middleware
 from clusterkit.settings.suggestions import ways
 from clusterkit.settings.table import CONFIG, ROWS
-from clusterkit.text.lines import lines_of
+from clusterkit.text.lines import NotText, text_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -189,7 +189,8 @@ class Settings:
         another variable or the file of settings.
 
         Raises:
-            ConfigError: The secret's file cannot be read, or other users can read it.
+            ConfigError: The secret's file cannot be read, is not UTF-8, or other users
+                can read it.
         """
         file = self._all["operator_secret_file"]
         if self._operator is not None and file.source != "argument":
@@ -198,10 +199,10 @@ class Settings:
             return None
         path = Path(file.value).expanduser()
         content = read_private(path, "the operators' secret in")
-        lines = lines_of(content)
-        if all(line.is_text for line in lines):
-            return "\n".join(line.text for line in lines).encode()
-        return content  # a secret of any bytes, without line breaks
+        try:
+            return text_of(content).strip("\r\n").encode()
+        except NotText as error:
+            raise ConfigError(f"the operators' secret in {path}: {error}") from None
 
     @property
     def config(self) -> Config | None:

@@ -16,6 +16,7 @@ from clusterkit.cli.entity.row_lines import is_exported
 from clusterkit.errors import ClusterError
 from clusterkit.net.disk import sync, sync_folder
 from clusterkit.text.json_lines import ObjectReader, TooLong
+from clusterkit.text.lines import NotText
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -91,7 +92,7 @@ async def _other_content(path: Path, kind: str) -> str | None:
     if not _is_stored(path):
         return None
     reader, is_empty, was_exported, has_lines = ObjectReader(), True, False, False
-    with suppress(TooLong, ClusterError):
+    with suppress(TooLong, NotText, ClusterError):
         async with aclosing(read_pieces(str(path))) as pieces:
             async for data in pieces:
                 is_empty &= not data

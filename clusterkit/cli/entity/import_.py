@@ -22,6 +22,7 @@ from clusterkit.errors import ClusterError, ConfigError, MessageTooLarge
 from clusterkit.inspection.rows import EXISTS
 from clusterkit.node.commands.specs.entity import BATCH
 from clusterkit.text.json_lines import ObjectReader, TooLong
+from clusterkit.text.lines import NotText
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -81,7 +82,7 @@ async def _read_file(invocation: Invocation, spool: Spool) -> None:
                         if total % BATCH == 0:  # one line may have them all
                             progress.show(f"{total:,} read")
                             await trio.lowlevel.checkpoint()
-    except TooLong as error:
+    except (TooLong, NotText) as error:
         raise ClusterError(f"{error}; nothing is imported") from error
     await _report_mistakes(progress, spool)
 

@@ -273,8 +273,9 @@ LOCAL: Final = (
                 "files that the settings name, and imports actors and entities.",
             ),
         },
-        details="All mistakes "
+        details="All wrong settings "
         "in the file and the variables are reported at once, with exit status 2. "
+        "If the file is not TOML, only its first mistake is reported. "
         "Cookies and passwords are never shown. It does not connect to the store; "
         "`store check` does.",
         view=View.SETTINGS,

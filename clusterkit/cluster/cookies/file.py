@@ -95,13 +95,14 @@ class CookieFile:
         cookies, comments, refused = [], [], []
         for line in lines_of(content):
             text, where = line.text.strip(), f"line {line.number} of {what}"
+            if not line.is_text:
+                raise ConfigError(
+                    f"{where} is not UTF-8 text; a cookie must be a line of text, in a "
+                    "file that is saved as UTF-8"
+                )
             if text.startswith("#"):
                 comments.append(_comment(text, where))
                 continue
-            if not line.is_text:
-                raise ConfigError(
-                    f"{where} is not UTF-8 text; a cookie must be a line of text"
-                )
             _check_text(text, where)
             if _DECORATION.fullmatch(text):
                 refused.append(line.number)
@@ -300,7 +301,7 @@ def _check_text(text: str, what: str) -> None:
 
 
 def _comment(text: str, what: str) -> str:
-    """Return a comment as it can be written back; its encoding does not matter.
+    """Return a comment in printable characters, as it is written back.
 
     Raises:
         ConfigError: It is no text at all: random bytes may begin with `#`, too.

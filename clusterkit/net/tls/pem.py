@@ -83,7 +83,7 @@ class PemFile:
             yield self.path
             return
         with TemporaryFile() as file:
-            file.write(self.text.encode(errors="replace"))
+            file.write(self.text.encode())
             file.seek(0)
             yield f"/dev/fd/{file.fileno()}"
 
@@ -97,7 +97,7 @@ def read_pem(path: FilePath, what: str, mark: str) -> PemFile:
         mark: What one of its lines must contain.
 
     Raises:
-        ConfigError: The file cannot be read, or has no such line.
+        ConfigError: The file cannot be read, is not UTF-8, or has no such line.
     """
     file = Path(path).expanduser()
     content, _ = read_required(file, MAX_PEM, f"the {what}")
@@ -105,13 +105,15 @@ def read_pem(path: FilePath, what: str, mark: str) -> PemFile:
     lines = "\n".join(line.text for line in saved)
     lines = lines.replace(r"\n", "\n")  # as JSON and many variables have line ends
     text = "".join(f"{_bare(line)}\n" for line in lines.split("\n"))
+    # Also if it has the mark: a CA that was appended in UTF-16 would be missing.
+    if broken := next((line.number for line in saved if not line.is_text), None):
+        raise ConfigError(f"{file} is no PEM file: line {broken}: {NOT_TEXT}")
     if mark not in text:
-        hint = "" if all(line.is_text for line in saved) else f"; {NOT_TEXT}"
-        raise ConfigError(f"{file} has no {what}: no line contains {mark}{hint}")
+        raise ConfigError(f"{file} has no {what}: no line contains {mark}")
     damage = _damage(text, str(file))
     text = _BLOCK.sub(_without_empty_lines, text)
     as_it_is = content.replace(b"\r\n", b"\n").rstrip(b"\n")
-    is_plain = text.encode(errors="replace").rstrip(b"\n") == as_it_is
+    is_plain = text.encode().rstrip(b"\n") == as_it_is
     return PemFile(str(file), text, is_plain, damage)
 
 
