@@ -13,7 +13,7 @@ import trio
 
 from clusterkit.errors import StateError
 from clusterkit.structured_logging import log
-from clusterkit.text.lines import NotText, text_of
+from clusterkit.text.lines import NotText, decode_text
 from clusterkit.text.quotes import unquoted
 
 if TYPE_CHECKING:
@@ -56,7 +56,9 @@ class StatusFile:
             return
         try:
             content = await self._disk.read(self._path)
-            word = "online" if content is None else unquoted(text_of(content)).lower()
+            word = (
+                "online" if content is None else unquoted(decode_text(content)).lower()
+            )
         except OSError as error:
             raise StateError(f"cannot read {self._path}: {error.strerror}") from error
         except NotText as error:

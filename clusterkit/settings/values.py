@@ -23,7 +23,7 @@ from clusterkit.settings.factories import needs_opening
 from clusterkit.settings.middleware import named_middleware
 from clusterkit.settings.suggestions import ways
 from clusterkit.settings.table import CONFIG, ROWS
-from clusterkit.text.lines import NotText, text_of
+from clusterkit.text.lines import decode_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -199,10 +199,7 @@ class Settings:
             return None
         path = Path(file.value).expanduser()
         content = read_private(path, "the operators' secret in")
-        try:
-            return text_of(content).strip("\r\n").encode()
-        except NotText as error:
-            raise ConfigError(f"the operators' secret in {path}: {error}") from None
+        return decode_text(content, path).strip("\r\n").encode()
 
     @property
     def config(self) -> Config | None:

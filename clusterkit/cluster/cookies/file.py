@@ -93,15 +93,11 @@ class CookieFile:
             ConfigError: It is not text, or has no cookie or too many.
         """
         cookies, comments, refused = [], [], []
-        for line in lines_of(content):
+        for line in lines_of(content, what):
             text, where = line.text.strip(), f"line {line.number} of {what}"
-            if not line.is_text:
-                raise ConfigError(
-                    f"{where} is not UTF-8 text; a cookie must be a line of text, in a "
-                    "file that is saved as UTF-8"
-                )
-            if text.startswith("#"):
-                comments.append(_comment(text, where))
+            # Random bytes may begin with `#`, too.
+            if text.startswith("#") and not _BINARY.search(text):
+                comments.append(text)
                 continue
             _check_text(text, where)
             if _DECORATION.fullmatch(text):
@@ -298,21 +294,6 @@ def _check_text(text: str, what: str) -> None:
             f"{what} belongs to a key or a web page; a cookie must be a line of text "
             "that nobody else knows"
         )
-
-
-def _comment(text: str, what: str) -> str:
-    """Return a comment in printable characters, as it is written back.
-
-    Raises:
-        ConfigError: It is no text at all: random bytes may begin with `#`, too.
-    """
-    if _BINARY.search(text):
-        raise ConfigError(
-            f"{what} has control characters; a cookie must be a line of text"
-        )
-    return "".join(
-        c if c.isprintable() else " " if c.isspace() else "\ufffd" for c in text
-    )
 
 
 def _numbered(lines: Sequence[int]) -> str:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.net.disk import read_required
-from clusterkit.text.lines import NOT_TEXT, lines_of
+from clusterkit.text.lines import lines_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -101,13 +101,9 @@ def read_pem(path: FilePath, what: str, mark: str) -> PemFile:
     """
     file = Path(path).expanduser()
     content, _ = read_required(file, MAX_PEM, f"the {what}")
-    saved = lines_of(content)
-    lines = "\n".join(line.text for line in saved)
+    lines = "\n".join(line.text for line in lines_of(content, file))
     lines = lines.replace(r"\n", "\n")  # as JSON and many variables have line ends
     text = "".join(f"{_bare(line)}\n" for line in lines.split("\n"))
-    # Also if it has the mark: a CA that was appended in UTF-16 would be missing.
-    if broken := next((line.number for line in saved if not line.is_text), None):
-        raise ConfigError(f"{file} is no PEM file: line {broken}: {NOT_TEXT}")
     if mark not in text:
         raise ConfigError(f"{file} has no {what}: no line contains {mark}")
     damage = _damage(text, str(file))

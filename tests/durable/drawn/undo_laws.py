@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import pairwise, permutations
 
 from .laws import DEEDS, MOMENT, request_time
-from .programs import AWAITED, is_inside
+from .programs import is_inside
 
 LAST_TRY = 60.0
 """Seconds that the manual gives a cancelled try with an undo."""
@@ -34,7 +34,7 @@ class Undoing:
         journal, node = self.journal, self.node(name)
         if node.form == "step":
             return bool(journal.all("acted", name))
-        if node.kind in AWAITED:
+        if node.kind == "undo":
             return journal.outcome_of(name) == "done" or journal.final_outcome(name)
         return any(entry.run == name for entry in journal.all("acted"))
 
