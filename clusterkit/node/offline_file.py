@@ -62,7 +62,9 @@ class StatusFile:
         except OSError as error:
             raise StateError(f"cannot read {self._path}: {error.strerror}") from error
         except NotText as error:
-            raise StateError(f"cannot read {self._path}: {error}") from None
+            raise StateError(
+                f"{self._path} says neither offline nor online: {error}"
+            ) from None
         if word not in {"offline", "online"}:
             raise StateError(
                 f"{self._path} says neither offline nor online; write one of them, or "

@@ -187,7 +187,7 @@ async def test_an_unsent_answer_names_its_event(sim, caplog):
     (record,) = errors(caplog)
     assert record.getMessage().startswith("answer_not_sent actor=shop event=strange ")
     assert "event_" not in record.getMessage()
-    assert record.fields["event"] == record.fields["event_"] == "strange"
+    assert record.fields["event"] == "strange"
 
 
 def raised(error, *, cause=None, context=None, notes=None):

@@ -6,7 +6,8 @@ first, even if it is cancelled, and that stores the undo of each step.
 
 The run *adopts* the undos once the replay has reached every step that has acted, and comes to an
 unfinished step or wait. Only then does its record get the suffix `UNDOES`. If the run has to
-unwind before that, it gets stuck, and its former method can still finish it.
+unwind before that, it gets stuck, and its former method can still finish it. So does a run that
+was stored with a cancel.
 """
 
 from __future__ import annotations
@@ -33,6 +34,9 @@ class AdoptionPolicy(UndoPolicy):
         if self._has_adopted or verb == "timeout":
             return
         record, is_cancelled = self._record, bool(self._record.status.asked)
+        # Its `except` may be due, and the new method may lack the matching `undo=`.
+        if record.loaded_level:
+            self._stick("was cancelled as such a run")
         for skipped in self._runner.replay.unreached:
             if record.acted(skipped) or record.notes_of(skipped).failed:
                 if is_cancelled:

@@ -96,7 +96,17 @@ class StepGuard:
         if check_bool(final, "final") and verb.undo is not None:
             raise ConfigError(f"the step {name!r} is final, so it can have no undo")
         will_mark = bool(final) and not self._record.acted(name)
+        if final and not will_mark and self._record.is_adopting:
+            await self._mark_late(number)
         self.is_final = will_mark or self._is_marked()
+
+    async def _mark_late(self, number: int) -> None:
+        """Mark a final step that has acted before its saga had `undo=True`."""
+        if not (notes := self._record.notes_of(self._name)).final:
+            finished = len(self._record.steps) if notes.order is None else notes.order
+            mark = partial(self._store_notes, final=[number + 1, finished])
+            await self._commits.commit(mark)
+            self._policy.reach(self._name, has_undo=False)
 
     async def _check_undo(self, verb: StepCall | UndoChild, number: int) -> None:
         """Build the undo's row.

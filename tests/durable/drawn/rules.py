@@ -393,7 +393,7 @@ RULES = {
         returns_later(TakingWaits, "try_to_keep", True), "facts", 56
     ),
     "no try begins after its deadline": Rule(
-        returns(PassedDeadlines, "add"), "deadlines", 93
+        returns(PassedDeadlines, "add"), "deadlines", 42
     ),
 }
 

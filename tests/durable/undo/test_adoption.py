@@ -94,7 +94,7 @@ class Bank:
     async def require_stuck(self, caplog, reason):
         await trio.sleep(900)
         assert (self.names(), self.ends) == (["pay/steps"], [])
-        assert reason in events(caplog, "task_stuck")[-1].getMessage()
+        assert reason in events(caplog, "task_stuck")[0].getMessage()
 
 
 async def transfer(order, run, wait=DAY):
@@ -279,3 +279,21 @@ async def test_two_cancels_of_an_operator_end_a_stuck_run(sim, caplog):
     await bank.require_stuck(caplog, "began without undo=True")
     await bank.cancel_as_operator()
     assert (await bank.outcome(), bank.seen) == ("cancelled", ["debit", "refund debit"])
+
+
+@Promise("final-step-keeps-earlier-steps")
+@on_both_loops
+@once
+async def test_a_final_step_that_has_finished_keeps_the_earlier_steps(sim, loop):
+    async def script(order, run, **options):
+        await order.book(run, "debit")
+        await order.do(run, "ship", **options)
+        await order.book(run, "insurance")
+        await run.sleep("rest", DAY)
+
+    bank = Bank(sim, loop)
+    await bank.deploy(script, undo=False)
+    await bank.deploy(partial(script, final=True), undo=True)
+    await bank.cancel()
+    assert (await bank.outcome(), bank.ends[0].final_outcome) == ("cancelled", "done")
+    assert bank.seen == ["debit", "ship", "insurance", "refund insurance"]
