@@ -35,7 +35,7 @@ PATIENT = {"CLUSTERKIT_CONFIG_DEAD_AFTER": "600"}
 
 
 class Site:
-    """Hosts without seeds, whose tasks never end and note each start."""
+    """Hosts whose tasks never end and note each start."""
 
     def __init__(self, folder, store):
         self.folder, self.store = folder, store
@@ -51,9 +51,9 @@ class Site:
             process.kill()
             process.communicate()
 
-    async def start(self, name, *options, inside=(), variables=PATIENT):
+    async def start(self, name, *options, port=0, inside=(), variables=PATIENT):
         """Start a host; `inside` is a command that runs it."""
-        words = ["run", name, "--port", "0", "--store", self.store]
+        words = ["run", name, "--port", str(port), "--store", self.store]
         words += ["--state", f"{name}.state", "--entity", "app:Export", *options]
         with (self.folder / f"{name}.log").open("a") as log:
             process = self.processes[name] = subprocess.Popen(  # noqa: ASYNC220

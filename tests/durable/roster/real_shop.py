@@ -1,6 +1,8 @@
 """The application of `test_real_starts.py`. Its hosts note events in files of their folder."""
 
 import os
+from functools import partial
+from itertools import count
 from pathlib import Path
 
 import trio
@@ -53,6 +55,26 @@ class Clerk(GenServer):
     @call(concurrent=True)
     async def ask(self, key: str, handler: str) -> str | None:
         return await self.node.call(f"order/{key}", handler)
+
+
+class Customer(GenServer):
+    """Reads the latest orders and places new ones, from the first moment of its host."""
+
+    async def init(self) -> None:
+        await self.shop.start()
+
+    @task
+    async def shop(self, run) -> None:
+        ask = partial(self.node.call, timeout=60)
+        for number in count():
+            async with trio.open_nursery() as nursery:
+                for key in Path("begun").read_text().split()[-8:]:
+                    nursery.start_soon(ask, f"order/{key}", "status")
+            if Path("closed").exists():
+                return
+            await ask(f"order/{self.node.name}-{number}", "place")
+            note("sellers", self.node.name)
+            await trio.sleep(STEP_TIME / 8)
 
 
 def web():

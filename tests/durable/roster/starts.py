@@ -18,7 +18,7 @@ from random import Random
 
 import trio
 
-from clusterkit import Config, DurableEntity, GenServer, TaskRun, call, saga
+from clusterkit import Config, DurableEntity, GenServer, TaskRun, call, cast, saga
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulate
 from tests.durable.roster import settling
@@ -132,8 +132,8 @@ class StartsWorld:
 
     def fail(self, kind, text):
         self.tell(f"WRONG: {text}")
-        # `starts-repeat-no-step` says: "Suppose that such hosts have no seeds".
-        is_promised = self.way != "seeds" or kind not in {"doubled", "masters"}
+        # `starts-elect-one-master` leaves out hosts with seeds.
+        is_promised = self.way != "seeds" or kind != "masters"
         self.violations.append(Violation(kind if is_promised else Stricter(kind), text))
 
     async def run(self):
@@ -305,6 +305,7 @@ class _Model(GenServer):
         self.node.masters.stand()
         self.node.channels.join("news", self.hear)
 
+    @cast
     async def hear(self, message) -> None:
         self.heard.add((message.value, self.node.name))
 

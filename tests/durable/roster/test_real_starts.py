@@ -1,4 +1,4 @@
-"""Real hosts without seeds start together, while customers place and read orders.
+"""Real hosts start together, while customers place and read orders.
 
 The test of the pods runs this module as a program in `machines.ALONE`. It is skipped where
 such namespaces cannot be created.
@@ -10,7 +10,8 @@ import socket
 import subprocess
 import sys
 from collections import Counter
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -86,6 +87,37 @@ async def test_recycled_gunicorn_workers_repeat_no_step(tmp_path, postgres_url):
             for _ in range(2 * WORKERS):
                 customers.start_soon(shop)
         await check_each_step_ran_once(tmp_path, keys)
+
+
+def free_ports(number):
+    with ExitStack() as stack:
+        servers = [socket.create_server(("127.0.0.1", 0)) for _ in range(number)]
+        return [stack.enter_context(one).getsockname()[1] for one in servers]
+
+
+@Promise("starts-repeat-no-step")
+@pytest.mark.parametrize("way", ["seeds", "workers"])
+async def test_hosts_that_know_each_other_repeat_no_step_of_a_working_host(
+    tmp_path, store_url, way
+):
+    words = [f"--entity={SHOP}:Order", f"--actor=customer={SHOP}:Customer"]
+    (tmp_path / "begun").touch()
+    with Site(tmp_path, store_url) as site:
+        await site.start("old", *words)
+        await eventually(lambda: len(noted(tmp_path, "begun")) > 3)
+        if way == "workers":
+            await site.start("new", *words, "--workers=2")
+        else:
+            ports = dict(zip("ab", free_ports(2), strict=True))
+            words += [f"--meet={name}@127.0.0.1:{port}" for name, port in ports.items()]
+            async with trio.open_nursery() as nursery:
+                for name, port in ports.items():
+                    nursery.start_soon(partial(site.start, name, *words, port=port))
+        await eventually(
+            lambda: sum(n > 1 for n in noted(tmp_path, "sellers").values()) == 3
+        )
+        (tmp_path / "closed").touch()
+        await check_each_step_ran_once(tmp_path, [*noted(tmp_path, "begun")])
 
 
 @Promise("starts-repeat-no-step")
