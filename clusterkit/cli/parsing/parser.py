@@ -21,6 +21,7 @@ from clusterkit.cli.parsing.command_table import (
     OUTPUT_OPTIONS,
     TIME_OPTIONS,
 )
+from clusterkit.cli.parsing.tokenizer import QuotedValue
 from clusterkit.cli.parsing.values import read
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
@@ -283,7 +284,7 @@ def _parse(
             view=_given((), [o for o in own if o.for_view], found),
             options=options,
             words=tuple(
-                word
+                word.typed if isinstance(word, QuotedValue) else word
                 for a in arguments
                 if a.kind is WordKind.JSON
                 for word in found[f"argument {a.name}"]
