@@ -28,6 +28,7 @@ from clusterkit.bridge.facades import (
 )
 from clusterkit.bridge.forwarding import Facade
 from clusterkit.client.channels import ClientChannels
+from clusterkit.cluster.services.actor_methods import serial_method
 from clusterkit.cluster.services.channels import Channels
 
 if TYPE_CHECKING:
@@ -85,8 +86,9 @@ class AioJoinMixin(Facade[Bridge, C]):
         With `kept`, the handler first gets the messages that their publishers have kept.
         See `Channels.join`.
         """
-        wrapped = on_loop(self._bridge.callbacks().loop, handler)
-        await self._bridge.run_sync(self._target.join, pattern, wrapped, kept=kept)
+        if serial_method(handler) is None:  # else its actor runs it
+            handler = on_loop(self._bridge.callbacks().loop, handler)
+        await self._bridge.run_sync(self._target.join, pattern, handler, kept=kept)
 
 
 class AioChannels(AioJoinMixin[Channels], ChannelsFacade[Bridge]):

@@ -32,6 +32,7 @@ from clusterkit.bridge.facades import (
 from clusterkit.bridge.forwarding import Facade, forward
 from clusterkit.client.channels import ClientChannels
 from clusterkit.clock import monotonic
+from clusterkit.cluster.services.actor_methods import serial_method
 from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.services import Services
 from clusterkit.names import node_info, to_seconds
@@ -144,9 +145,10 @@ class BlockingJoinMixin(Facade[Bridge, C]):
     ) -> None:
         """Handle the messages of a channel one after another, in a thread.
 
-        See `Channels.join`.
+        An actor's marked method runs from its mailbox instead, and must not block. See
+        `Channels.join`.
         """
-        wrapped = in_thread(handler)
+        wrapped = in_thread(handler) if serial_method(handler) is None else handler
         self._bridge.run_sync(self._target.join, pattern, wrapped, kept=kept)
 
 

@@ -11,7 +11,7 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
-from clusterkit import GenServer, now, task
+from clusterkit import GenServer, cast, now, task
 from clusterkit.testing import simulated
 from tests.waiting import eventually
 
@@ -107,6 +107,7 @@ async def test_a_new_master_gives_orders_and_the_old_epoch_is_over(sim, example,
             self.node.channels.join("orders", self.take)
             await self.work.start()
 
+        @cast
         async def take(self, message):
             taken[self.node.name] = message.value
 

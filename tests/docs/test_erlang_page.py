@@ -90,13 +90,10 @@ async def test_each_actor_of_a_node_joins_a_channel_of_its_own(sim):
             self.channel = channel
 
         def init(self):
-            self.node.channels.join(self.channel, self.pass_on)
-
-        async def pass_on(self, message):
-            await self.ref.cast(Guest.hear)
+            self.node.channels.join(self.channel, self.hear)
 
         @cast
-        def hear(self):
+        def hear(self, message):
             heard.append(self.name)
 
     heard, node = [], await sim.start("a")

@@ -62,6 +62,7 @@ class Cart(Entity, kind="cart"):
     def init(self):
         self.node.channels.join(f"cart-{self.key}", self.hear)
 
+    @cast
     def hear(self, _):
         pass
 
@@ -77,6 +78,7 @@ class OnAsyncio(aio.GenServer):
         self.sleeper = group.create_task(asyncio.Event().wait())
         await self.node.channels.join("asyncio", self.hear)
 
+    @cast
     async def hear(self, _):
         await self.node.state.set("heard", 1)
 
@@ -94,6 +96,7 @@ class Listener(GenServer):
     def init(self):
         self.node.channels.join(self.name, self.hear)
 
+    @cast(concurrent=True)
     async def hear(self, _):
         await nap()
 

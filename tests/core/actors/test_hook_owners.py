@@ -30,6 +30,7 @@ def test_only_the_current_instance_is_called(kind, first):
             instances.append(self)
             REGISTER[kind](self.node, self.hook)
 
+        @cast(concurrent=True)
         async def hook(self, *_):
             calls.add(number := instances.index(self))
             running.add(number)

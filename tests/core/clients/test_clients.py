@@ -547,7 +547,7 @@ def test_a_slow_client_costs_its_node_little_memory(sim_seed):
                 await b.channels.send("news", number)
                 b.state.set("number", number)
                 if number % 100 == 0:
-                    await trio.sleep(0.1)
+                    await trio.sleep(6 if number == 100 else 0.1)  # longer than a burst
             await until(lambda: a.state.value("b", "number") == 2999)
             await trio.sleep(3)
             (subscription,) = a.channels._of_clients

@@ -74,6 +74,7 @@ async def test_the_methods_of_a_crashed_instance_are_not_called(tmp_path):
             await self.node.once("job", self.hook, every="@yearly")
             instances.append(self)
 
+        @cast(concurrent=True)
         async def hook(self, *_):
             calls.append(self)
 
