@@ -103,6 +103,13 @@ class EndingActor:
         has_casts = handlers is not None and handlers.casts
         return bool(self.promises or has_casts or self.process.has_open_calls())
 
+    def may_handle_more(self) -> bool:
+        """Return whether it could still handle a new cast, although it was asked to stop."""
+        process = self.process
+        waits = process.takes_calls or process.has_concurrent_turns()
+        waits = waits or self._runtime.inbound_calls.has_calls_to(process.name)
+        return waits and process.ended is None
+
     def is_cut_off(self) -> bool:
         """Return whether the actor is late to stop and gets no more new work.
 

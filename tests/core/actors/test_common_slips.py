@@ -4,11 +4,10 @@ from collections import Counter, defaultdict, deque
 from typing import ClassVar
 
 import pytest
-import trio
 
 import clusterkit
 from clusterkit import aio, call
-from clusterkit.errors import BadArguments
+from clusterkit.errors import BadArguments, ConfigError, NoSuchActor, RemoteFault
 from clusterkit.testing import simulated
 
 once = simulated(seeds=[0])
@@ -73,24 +72,28 @@ async def test_tables_defaults_and_class_variables_are_no_slip(sim, caplog, base
 
 
 @on_both
-@pytest.mark.parametrize("has_hook", [False, True])
 @once
-async def test_a_timer_that_nothing_handles_is_logged_once(sim, caplog, base, has_hook):
+async def test_a_timer_that_nothing_handles_is_refused(sim, base):
     class Round(base, kind="round"):
         @call
         def begin(self) -> None:
             self.send_after(1, "close")
 
-        if has_hook:
+    with pytest.raises(RemoteFault, match=r"ConfigError.*Round.* no handle_info"):
+        await (await sim.entity(Round)).call(Round.begin)
 
-            async def handle_info(self, message): ...
 
-    for key in "abc":
-        await (await sim.entity(Round, key)).call(Round.begin)
-    await trio.sleep(2)
-    assert len(caplog.messages) == (not has_hook)
-    assert all(line.startswith("timer_ignored ") for line in caplog.messages)
-    assert all("handle_info" in line for line in caplog.messages)
+@once
+async def test_stop_refuses_what_is_no_local_name(sim):
+    node = await sim.start("a")
+    ref = await node.start("worker", clusterkit.GenServer)
+    for given in (ref, "worker@a", "worker@b"):
+        with pytest.raises(ConfigError, match=r"ref\.name"):
+            await node.stop(given)
+    for name in ("unknown", "user/ann@example.com", ref.name):
+        await node.stop(name)
+    with pytest.raises(NoSuchActor):
+        node.resume("worker")
 
 
 @once

@@ -14,13 +14,14 @@ from clusterkit.testing import simulate
 
 PROGRAM = """
 import trio
-from clusterkit import GenServer, create_cluster
+from clusterkit import create_cluster
+from clusterkit.structured_logging import log
 
 async def main():
     seeds = ["gone@127.0.0.1:1"]
     async with create_cluster("a", port=0, cookie="test", seeds=seeds) as node:
         for _ in range(3):
-            await node.stop("counter@b")
+            log(logging.getLogger("clusterkit.actors"), logging.WARNING, "task_diverged")
         logging.getLogger("clusterkit.cluster").warning("member_down peer=b")
 
 import logging
@@ -29,21 +30,29 @@ trio.run(main)
 """
 
 TEST = """
+from clusterkit import GenServer
 from clusterkit.testing import simulated
+
+class Room(GenServer):
+    players = []
+
+    def init(self):
+        self.players.append(self.name)
 
 @simulated
 async def test_it(sim):
-    await (await sim.start("a")).stop("counter@b")
+    await sim.start("a", actors=dict.fromkeys("xyz", Room))
 """
 
 
-class Deaf(GenServer):
-    async def init(self) -> None:
-        self.send_after(1, "tick")
+async def shares_a_list(sim):
+    class Room(GenServer):
+        players = []
 
+        def init(self):
+            self.players.append(self.name)
 
-async def ignores_timers(sim):
-    await sim.start("a", actors={"deaf": Deaf}, seeds=["gone@nowhere:7022"])
+    await sim.start("a", actors=dict.fromkeys("xyz", Room), seeds=["gone@nowhere:7022"])
     await trio.sleep(60)
 
 
@@ -62,12 +71,12 @@ def events_printed(configuration):
 
 
 def test_without_logging_a_mistake_is_printed_once_and_news_is_not():
-    assert events_printed("") == ["not_stopped"]
+    assert events_printed("") == ["task_diverged"]
 
 
 def test_a_program_that_configures_logging_decides_itself():
     events = events_printed("logging.basicConfig(format='%(message)s')")
-    assert (events.count("not_stopped"), events.count("member_down")) == (3, 1)
+    assert (events.count("task_diverged"), events.count("member_down")) == (3, 1)
     assert events_printed("logging.getLogger('clusterkit').setLevel('ERROR')") == []
 
 
@@ -90,17 +99,17 @@ def test_a_mistake_passes_once_for_each_place_in_the_code():
 def test_a_simulation_warns_of_a_mistake_and_never_raises(action):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter(action)
-        simulate(ignores_timers)
+        simulate(shares_a_list)
     [warning] = caught
     assert warning.category is RuntimeWarning
-    assert str(warning.message).startswith("likely mistake: timer_ignored actor=deaf")
+    assert str(warning.message).startswith("likely mistake: class_attribute_shared")
 
 
 def test_pytest_shows_the_mistake_of_a_test_that_passes(tmp_path):
     (tmp_path / "test_it.py").write_text(TEST)
     options = "-W", "error", "-p", "no:asyncio", "-p", "no:cacheprovider"
     output = python("-m", "pytest", *options, cwd=tmp_path).stdout
-    assert "RuntimeWarning: likely mistake: not_stopped" in output
+    assert "RuntimeWarning: likely mistake: class_attribute_shared" in output
     assert "1 passed" in output
 
 

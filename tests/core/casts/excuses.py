@@ -67,6 +67,8 @@ def time_ended(history, report, cast):
 
 def receiver_had_stopped(history, report, cast):
     """5. It comes from work that began during a shutdown, and its receiver has stopped."""
+    if history.is_told_of_stop(cast):
+        return False
     is_new = cast.event == "spin" or history.may_find_stopped(cast)
     return is_new and cast.sender.run is report.run and report.run.ending <= report.at
 

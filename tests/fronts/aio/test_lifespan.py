@@ -151,7 +151,7 @@ async def only_starts(scope, receive, send):
     "application", [refuses, ignores, takes_it_for_http, only_starts]
 )
 @on_asyncio
-async def test_an_application_needs_no_lifespan(application, caplog):
+async def test_an_application_needs_no_lifespan(application):
     story = []
 
     async def serving():
@@ -159,7 +159,18 @@ async def test_an_application_needs_no_lifespan(application, caplog):
 
     await live(wrapped(application, story), story, serving, state={})
     assert story == ["node starts", STARTED, "serving", "node ends", ENDED]
-    assert ("lifespan_skipped" in caplog.text) == (application is takes_it_for_http)
+
+
+@on_asyncio
+async def test_a_lifespan_that_raises_without_a_report_fails_the_start():
+    async def raises(scope, receive, send):
+        await receive()
+        raise LookupError("no list of blocked users")
+
+    story = []
+    last = await live(wrapped(raises, story), story, state={})
+    assert story == ["node starts", "node ends", "lifespan.startup.failed"]
+    assert "no list of blocked users" in last["message"]
 
 
 def test_without_a_lifespan_the_node_runs_from_the_first_request_to_the_end_of_the_loop():

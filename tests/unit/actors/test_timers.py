@@ -17,6 +17,7 @@ from clusterkit.errors import (
     MailboxFull,
 )
 from clusterkit.runtime.process.timers import SMALL_HEAP, YIELD_EVERY
+from tests.promises import Promise
 from tests.unit.nodes import alone, statistics_of, virtual
 from tests.waiting import until
 
@@ -66,11 +67,11 @@ async def test_a_cancelled_timer_does_not_fire():
         assert await ref.call(Timed.read) == ["second"]
 
 
+@Promise("cancelled-timer-never-arrives")
 @pytest.mark.parametrize("handlers", [1, 2])
-@pytest.mark.parametrize(("work", "expected"), [(9, []), (11, ["late"])])
+@pytest.mark.parametrize("work", [9, 11])
 @virtual
-async def test_a_timer_that_was_due_arrives_despite_a_cancel(handlers, work, expected):
-    """Programs rely on that for an alarm about slow work."""
+async def test_a_cancel_also_stops_a_timer_that_was_due(handlers, work):
     got = []
 
     class Exports(GenServer):
@@ -94,7 +95,30 @@ async def test_a_timer_that_was_due_arrives_despite_a_cancel(handlers, work, exp
         if handlers == 2:
             await ref.call(Exports.finish)
         await trio.sleep(30)
-        assert got == expected
+        assert got == []
+
+
+@pytest.mark.parametrize("delay", range(8))
+@virtual
+async def test_a_cancel_from_beside_the_handlers_holds_until_the_handler_begins(delay):
+    story = []
+
+    class Racing(GenServer):
+        @call(concurrent=True)
+        async def race(self):
+            cancel = self.send_after(0, "arrives")
+            for _ in range(delay):
+                await trio.lowlevel.checkpoint()
+            cancel()
+            story.append("cancelled")
+
+        def handle_info(self, message):
+            story.append(message)
+
+    async with alone() as node:
+        await (await node.start("racing", Racing)).call(Racing.race)
+        await trio.sleep(1)
+        assert story[-1] == "cancelled"
 
 
 @virtual
@@ -132,6 +156,8 @@ async def test_timers_share_one_task():
             for _ in range(self.n):
                 self.send_after(1e6, "much later")
 
+        def handle_info(self, message): ...
+
     async with alone() as node:
         await node.start("first", Timed, 1)
         await trio.testing.wait_all_tasks_blocked()
@@ -149,6 +175,8 @@ async def test_an_invalid_delay_is_refused(seconds):
         async def set(self, seconds):
             with pytest.raises(ConfigError):
                 self.send_after(seconds, "x")
+
+        def handle_info(self, message): ...
 
     async with alone() as node:
         ref = await node.start("timed", Timed)
