@@ -86,7 +86,7 @@ async def under_uvicorn(application):
 @on_asyncio
 async def test_all_routes_work_below_a_prefix(kind):
     async with node_of(kind) as node:
-        pages = web.app(node, operator_secret=SECRET)
+        pages = web.app(node, operator_secret=SECRET, public=True)
         async with under_uvicorn(mounted(pages)) as http:
             for path in ("livez", "startupz", "readyz", "ui/picture", "ui/page.css"):
                 assert (await http.get(path)).status_code == 200, path
@@ -121,7 +121,7 @@ async def test_all_routes_work_below_a_prefix(kind):
 async def test_the_live_stream_goes_on_until_its_page_goes(kind, monkeypatch):
     monkeypatch.setattr(web_application, "RELAYED_STREAM", 600)
     async with node_of(kind) as node:
-        pages = web.app(node)
+        pages = web.app(node, public=True)
         async with under_uvicorn(mounted(pages)) as http:
             async with http.stream("GET", "ui/events") as events:
                 numbers = []
@@ -136,7 +136,10 @@ async def test_the_live_stream_goes_on_until_its_page_goes(kind, monkeypatch):
 @on_asyncio
 async def test_an_open_page_does_not_keep_uvicorn_from_ending(monkeypatch):
     monkeypatch.setattr(web_application, "RELAYED_STREAM", 0.05)
-    async with node_of("loop") as node, under_uvicorn(mounted(web.app(node))) as http:
+    async with (
+        node_of("loop") as node,
+        under_uvicorn(mounted(web.app(node, public=True))) as http,
+    ):
         async with http.stream("GET", "ui/events") as events:
             http.server.should_exit = True
             assert (await events.aread()).endswith(b"event: again\ndata: 0\n\n")
@@ -152,7 +155,7 @@ async def test_the_end_of_the_node_ends_its_streams_and_fails_its_probes(kind):
 
     scope = {"type": "http", "method": "GET", "path": "/ui/events", "headers": []}
     async with node_of(kind) as node:
-        pages = web.app(node)
+        pages = web.app(node, public=True)
         stream = asyncio.create_task(pages(scope, asyncio.Future, send))
         await until(lambda: len(sent) > 1)
     await stream
@@ -172,7 +175,7 @@ async def test_a_held_node_answers_no_probe_but_routes_of_the_program_answer():
         return PlainTextResponse(threading.current_thread().name)
 
     async with aio.create_cluster("web", **HERE) as node:
-        pages = web.app(node)
+        pages = web.app(node, public=True)
         pages.add_route("/own", own)
         async with direct(pages) as http:
             with Gate() as gate:
@@ -188,7 +191,7 @@ async def test_a_held_node_answers_no_probe_but_routes_of_the_program_answer():
 
 @on_asyncio
 async def test_without_a_node_each_request_brings_it():
-    pages = web.app()
+    pages = web.app(public=True)
     for name in ("first", "second"):
         async with aio.create_cluster(name, **HERE) as node:
 
@@ -215,7 +218,7 @@ async def test_a_node_for_each_process_starts_at_the_first_request():
 
 async def test_a_server_on_trio_serves_a_node_in_a_thread():
     with blocking.create_cluster("web", **HERE) as node:
-        async with direct(mounted(web.app(node))) as http:
+        async with direct(mounted(web.app(node, public=True))) as http:
             assert (await http.get("/cluster/readyz")).status_code == 200
 
 

@@ -25,7 +25,7 @@ async def served(name, seeds=(), *, path="/cluster", **options):
         async with web.create_http_cluster(
             name, url + path, seeds=seeds, **options
         ) as cluster:
-            outer.mount(path, web.app(cluster, operator_secret=SECRET))
+            outer.mount(path, web.app(cluster, operator_secret=SECRET, public=True))
             yield cluster
         nursery.cancel_scope.cancel()
 

@@ -13,10 +13,12 @@ const RETRY_MS = { lost: 2000, full: 20000, buffered: 60000, taken: 60000, left:
 
 export class Feed {
   // Then "live", or why it polls: "buffered", "full", "lost", or "taken" if the stream is
-  // that of another node behind the same proxy.
+  // that of another node behind the same proxy, or "private" if the stream needs the secret,
+  // which `EventSource` cannot send.
   mode = "connecting";
   intervalMs = 1000;
   #pages = new BroadcastChannel("clusterkit-feed");
+  #hasStream;
   #isOn = false;
   #source = null;
   #opened;
@@ -24,12 +26,14 @@ export class Feed {
   #deadline;
   #poll;
 
-  constructor(onTick) {
+  constructor(onTick, hasStream) {
+    this.#hasStream = hasStream;
     this.onTick = onTick;
     this.#pages.addEventListener("message", ({ data }) => this.#isOn && this.#hear(data));
   }
 
   start() {
+    if (!this.#hasStream) return this.#pollAs("private");
     this.#close();
     this.#isOn = true;
     this.#opened = Date.now() + Math.random(); // the fraction breaks a tie
@@ -113,9 +117,13 @@ export class Feed {
 
   #fallBack(mode) {
     this.#close();
+    this.#retry(mode);
+    this.#pollAs(mode);
+  }
+
+  #pollAs(mode) {
     clearTimeout(this.#poll);
     this.mode = mode;
-    this.#retry(mode);
     const poll = () => {
       if (mode !== "full") this.#poll = setTimeout(poll, Math.max(2000, this.intervalMs));
       this.onTick();

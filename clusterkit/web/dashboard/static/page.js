@@ -7,7 +7,9 @@ import { lock, offerActions, secret } from "./operator.js";
 import { WrongSecret, request } from "./request.js";
 
 const $ = (id) => document.getElementById(id);
-const feed = new Feed(() => (feed.mode === "full" ? showStatus() : refresh()));
+const isPrivate = $("locked") !== null; // every picture needs the secret
+const isLocked = () => isPrivate && secret === null;
+const feed = new Feed(() => (feed.mode === "full" ? showStatus() : refresh()), !isPrivate);
 let updated = Date.now();
 let failure = "";
 let isFrozen = false;
@@ -20,6 +22,7 @@ let typing;
 
 // One request at a time: a slow browser skips pictures, and nothing piles up.
 async function refresh() {
+  if (isLocked()) return;
   isWanted = true;
   if (isFetching) return;
   isFetching = true;
@@ -64,6 +67,7 @@ async function fetchPicture() {
 
 function status() {
   const from = `This picture is from ${new Date(updated).toLocaleString()}`;
+  if (isLocked()) return ["Locked", ""];
   if (isFrozen) return ["Frozen", ""];
   if (feed.mode === "full") {
     return ["Stale", `${from}: this node has too many open pages. Close one, or open the page of another node.`];
@@ -74,7 +78,7 @@ function status() {
   if (feed.mode === "buffered") {
     return ["Polling", "Server-sent events do not arrive, so this page polls. A proxy probably buffers them."];
   }
-  return [{ live: "Live", lost: "Polling", taken: "Polling", connecting: "Connecting" }[feed.mode], ""];
+  return [{ live: "Live", lost: "Polling", taken: "Polling", private: "Polling", connecting: "Connecting" }[feed.mode], ""];
 }
 
 function showStatus() {
@@ -148,6 +152,9 @@ $("freeze").addEventListener("click", () => {
 document.addEventListener("visibilitychange", follow);
 setInterval(showStatus, 1000);
 setInterval(() => failure && !isFrozen && !document.hidden && refresh(), 3000);
-offerActions(refresh);
+offerActions(() => {
+  if ($("locked")) updated = Date.now(); // there is no old picture
+  refresh();
+});
 follow();
 showStatus();

@@ -115,7 +115,7 @@ class Replay:
             patch("clusterkit.web.dashboard.routes.Timeline", return_value=self),
             patch("clusterkit.web.application.metrics_page"),
         ):
-            self.app = web.app(node, operator_secret=SECRET)
+            self.app = web.app(node, operator_secret=SECRET, public=True)
         self.dashboard = self.app.state.dashboard
 
     async def snapshot(self, after=None):

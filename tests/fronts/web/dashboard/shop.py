@@ -76,6 +76,9 @@ class Basket(Entity, kind="baskets"):
         self.items = [*self.items, item]
         self.send_after(3600, "private timer")
 
+    def handle_info(self, message) -> None:
+        pass
+
 
 def row(version=1, **state):
     return json.dumps({"version": version, "state": state}).encode()
@@ -116,5 +119,7 @@ async def real_shop(path, wrap=lambda application: application):
     async with running("a", **options) as node:
         await until(lambda: node._runtime.router.placement.kinds)
         await fill(node)
-        async with serving(wrap(web.app(node, operator_secret=SECRET))) as url:
+        async with serving(
+            wrap(web.app(node, operator_secret=SECRET, public=True))
+        ) as url:
             yield url

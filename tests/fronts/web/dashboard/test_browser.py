@@ -69,6 +69,37 @@ def test_three_nodes_under_a_prefix_with_markup_as_text(page, replay):
         assert page.context.storage_state() == {"cookies": [], "origins": []}
 
 
+def test_a_mounted_page_is_locked_until_an_operator_unlocks_it(page):
+    @asynccontextmanager
+    async def site():
+        async with running("billing") as node:
+            pages = web.app(node, operator_secret=SECRET)
+            async with serving(Starlette(routes=[Mount("/cluster", pages)])) as url:
+                yield url, pages.state.gate.refused
+
+    with in_thread(site()) as ((url, refused), _):
+        page.goto(f"{url}/cluster/?filter=bill")
+        expect(page.locator("#status")).to_have_text("Locked")
+        unlock(page, "not the operators' secret")
+        expect(page.locator("#sign-in [role=alert]")).to_contain_text("Failed")
+        page.keyboard.press("Escape")
+        assert "billing" not in page.content()
+
+        unlock(page)
+        expect(page.locator("#members")).to_contain_text("billing")
+        expect(page.locator("#sections")).to_contain_text("Members")
+        expect(page.locator("#filter")).to_have_value("bill")
+        expect(page.locator("#status")).to_have_text("Polling")
+        summary = page.locator("#summary")
+        shown = summary.get_attribute("data-number")
+        expect(summary).not_to_have_attribute("data-number", shown, timeout=60_000)
+
+        page.locator("#unlock").click()
+        expect(page.locator("#status")).to_have_text("Locked")
+        assert "billing" not in page.content()
+        assert refused == {"/ui/operator": 1}
+
+
 def test_a_waiting_host_comes_and_goes_above_all_else(page, replay):
     members = first, *others = replay.current.members
     wait = HostWaitRow(
@@ -255,7 +286,7 @@ def test_an_operator_acts_behind_a_login_proxy(page, way):
     @asynccontextmanager
     async def site():
         async with running("a", **APPLICATION) as a:
-            proxy = LoginProxy(web.app(a, operator_secret=SECRET), way)
+            proxy = LoginProxy(web.app(a, operator_secret=SECRET, public=True), way)
             async with serving(proxy) as url:
                 yield url, proxy
 
