@@ -33,7 +33,7 @@ PODS = [b for b in FOUND if b.language == "yaml" and "CLUSTERKIT_" in b.text]
 POD = {
     "metadata.name": "nodes-0",
     "status.podIP": "10.0.0.1",
-    "cookie": "monster",
+    "cookie": "a cookie for other machines",
     "operator": "m" * 32,
     "store": "shop.db",
     "shop:Order": f"{__name__}:Cart",
@@ -53,7 +53,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The machine of the pages: an application, a cookie, and no name server."""
     (tmp_path / "app").mkdir()
     shutil.copy(ROOT / "docs/examples/counter.py", tmp_path / "app")
-    (tmp_path / "cookie").write_text("monster")
+    (tmp_path / "cookie").write_text("a cookie for other machines")
     (tmp_path / "cookie").chmod(0o600)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)

@@ -544,10 +544,6 @@ class Program(Guide):
     source = "True"
     stays = keeps_state = False
 
-    def __init__(self, folder):
-        super().__init__(folder)
-        self.cookie = "monster"
-
     def command(self, machine):
         program = machine.folder / "program.py"
         changes = {
@@ -556,7 +552,10 @@ class Program(Guide):
         }
         main = replaced(block("discovery.md", "python", "discover=True"), changes)
         program.write_text(f"{IMPORTS}\n{main}\ntrio.run(main)\n")
-        return [sys.executable, program], {"PYTHONPATH": f"{ROOT}:{machine.folder}"}
+        return [sys.executable, program], {
+            "PYTHONPATH": f"{ROOT}:{machine.folder}",
+            "CLUSTERKIT_COOKIE": self.cookie,
+        }
 
 
 class Beacons(Program):
@@ -616,6 +615,7 @@ class Dns(Program, Pods):
         return [sys.executable, program], {
             "PYTHONPATH": f"{ROOT}:{machine.folder}",
             "HOSTNAME": machine.name,
+            "CLUSTERKIT_COOKIE": self.cookie,
         }
 
 

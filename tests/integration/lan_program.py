@@ -33,7 +33,9 @@ async def print_changes(node):
 
 async def main(name, options):
     discover = Beacons(**json.loads(options))
-    async with create_cluster(name, cookie="monster", discover=discover) as node:
+    async with create_cluster(
+        name, cookie="a cookie for other machines", discover=discover
+    ) as node:
         print("at", node.address, flush=True)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(print_changes, node)

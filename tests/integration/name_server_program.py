@@ -31,7 +31,14 @@ async def serve(sock):
 async def run_cli(*words):
     # The look-up outlasts a `--timeout` that leaves a busy machine time to answer.
     program = ["env", "RES_OPTIONS=timeout:3"]
-    program += [sys.executable, "-m", "clusterkit", "-a", "monster", *words]
+    program += [
+        sys.executable,
+        "-m",
+        "clusterkit",
+        "-a",
+        "a cookie for other machines",
+        *words,
+    ]
     done = await trio.run_process(program, capture_stdout=True, check=False)
     print("cli", done.returncode, done.stdout.decode().strip(), flush=True)
 
@@ -43,11 +50,13 @@ async def main():
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve, answering)
         async with (
-            create_cluster("one", cookie="monster", advertise="one.test"),
+            create_cluster(
+                "one", cookie="a cookie for other machines", advertise="one.test"
+            ),
             create_cluster(
                 "two",
                 port=7023,
-                cookie="monster",
+                cookie="a cookie for other machines",
                 advertise="two.test",
                 seeds=["one@one.test:7022"],
             ) as two,

@@ -227,7 +227,7 @@ async def test_a_port_in_use_is_raised_at_once():
 
 async def test_an_address_of_another_machine_cannot_be_bound():
     with pytest.raises(OSError, match=r"[Aa]ssign"):
-        async with create_cluster("a", "192.0.2.1", 0, cookie="x"):
+        async with create_cluster("a", "192.0.2.1", 0, cookie="x" * 16):
             pass
 
 
@@ -236,7 +236,7 @@ async def test_a_wildcard_address_needs_advertise():
         async with create_cluster("a", "0.0.0.0", 0, cookie="x"):
             pass
     async with create_cluster(
-        "a", "0.0.0.0", 0, cookie="x", advertise="localhost"
+        "a", "0.0.0.0", 0, cookie="x" * 16, advertise="localhost"
     ) as node:
         assert node.address == f"a@localhost:{node.port}"
 

@@ -12,7 +12,12 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import trio
 
-from clusterkit.cluster.cookies.lookup import checked_cookies, cookies_in, fingerprint
+from clusterkit.cluster.cookies.lookup import (
+    checked_cookies,
+    cookies_in,
+    fingerprint,
+    require_long,
+)
 from clusterkit.errors import ConfigError
 from clusterkit.structured_logging import log
 from clusterkit.wire.seal import stretch
@@ -47,6 +52,7 @@ class Keyring:
         holder: Dials and accepts with the cookies.
         run_blocking: Runs a function that takes tens of milliseconds.
         file: The cookie file; None if the cookies did not come from a file.
+        exposed_at: The address at which other machines may reach the node without TLS.
 
     Attributes:
         file: The cookie file, which `reload` reads again.
@@ -57,8 +63,10 @@ class Keyring:
         holder: Holder,
         run_blocking: Callable[..., Awaitable[Any]],
         file: Path | None,
+        exposed_at: str | None = None,
     ) -> None:
         self.file = file
+        self._exposed_at = exposed_at
         self._holder = holder
         self._run_blocking = run_blocking
         # One change at a time, because each is compared with the current cookies.
@@ -89,8 +97,9 @@ class Keyring:
             Whether the cookies have changed.
 
         Raises:
-            ConfigError: A cookie is empty or invalid, or none of the new cookies is
-                valid now. Nothing has changed.
+            ConfigError: A cookie is empty or invalid; none of the new cookies is
+                valid now; or they are too short for the node to start with them. Nothing
+                has changed.
 
         Guarantees:
             When this method returns, new sessions need one of the new cookies. At each
@@ -116,7 +125,7 @@ class Keyring:
 
         Raises:
             ConfigError: The node has no cookie file; the file is unreadable, empty, or
-                readable by others; or none of its cookies is valid now. The error is
+                readable by others; or `replace` would refuse its cookies. The error is
                 also logged, and nothing has changed.
         """
         async with self._lock:
@@ -151,6 +160,7 @@ class Keyring:
         before = list(self._holder.cookies)
         if fresh == before:
             return False
+        require_long(fresh, self._exposed_at)
         if not (force or set(fresh) & set(before)):
             raise ConfigError(
                 "none of the new cookies is valid now, so this node would be cut off "

@@ -18,7 +18,7 @@ from clusterkit import aio
 from clusterkit.errors import ClusterError, NodeDown
 
 ROOT = Path(__file__).parents[3]
-COOKIE = "monster"
+COOKIE = "a cookie for other machines"
 TIMEOUT = 60.0
 NAMES = ("one", "two", "three")
 KEYS = [f"key{n}" for n in range(40)]

@@ -116,7 +116,7 @@ class Everywhere(TcpTransport):
 async def test_a_name_that_resolves_to_a_wildcard_is_refused():
     platform = Platform(transport=Everywhere())
     with pytest.raises(ConfigError, match="wildcard"):
-        async with create_cluster("a", "all", 0, cookie="monster", platform=platform):
+        async with create_cluster("a", "all", 0, cookie="x" * 16, platform=platform):
             pass
     (listener,) = Everywhere.listeners
     assert listener._sock.fileno() < 0  # closed
