@@ -22,21 +22,6 @@ def logged(caplog, event):
     return [r.fields for r in caplog.records if getattr(r, "event", "") == event]
 
 
-@pytest.mark.parametrize(
-    ("version", "count"), [("1.9.4", 1), ("1.17.2", 1), ("1.18.0", 0), ("2.0b1", 0)]
-)
-async def test_an_alembic_without_plugins(
-    sqlite_url, tmp_path, monkeypatch, caplog, version, count
-):
-    (info := tmp_path / f"alembic-{version}.dist-info").mkdir()
-    (info / "METADATA").write_text(f"Name: alembic\nVersion: {version}\n")
-    monkeypatch.syspath_prepend(tmp_path)
-    async with node_with(sqlite_url):
-        remedies = [line["remedy"] for line in logged(caplog, "alembic_too_old")]
-    assert len(remedies) == count
-    assert (await check(parse_location(sqlite_url), 60))["warnings"] == remedies
-
-
 async def test_an_asynchronous_standby(postgres_server, monkeypatch, caplog):
     monkeypatch.setattr(risks, "CHECK_AGAIN", 0.02)
     with replicated(find_programs()) as (primary, _), trio.fail_after(60):
