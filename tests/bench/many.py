@@ -50,6 +50,8 @@ class Alarms(GenServer):
         for i in range(count):
             self.send_after(PATIENCE + i / count, None)
 
+    def handle_info(self, message): ...
+
 
 class Pauses:
     """A callback of the collector, which notes the CPU time of its longest run."""

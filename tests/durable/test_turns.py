@@ -217,7 +217,8 @@ async def test_init_and_the_methods_for_other_messages_are_turns(sim):
     await node.cast("diary/k", "cast")
     await node.call("diary/k", "call", "bad")
     await trio.sleep(1)
-    assert stored(sim) == ["init", "call", "info", "cast", "call"]
+    # The crash of a timer's handler has restarted the entity.
+    assert stored(sim) == ["init", "call", "info", "cast", "call", "init"]
 
 
 @Promise("failed-call-changes-nothing")

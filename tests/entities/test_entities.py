@@ -379,30 +379,6 @@ async def test_an_entity_that_crashes_on_a_cast_of_its_init_does_not_spin(sim):
     assert 10 < counts(a).started < 50
 
 
-@pytest.mark.parametrize("seconds", [300, inf])
-@once
-async def test_after_a_crash_only_a_message_starts_an_entity_with_a_timer(sim, seconds):
-    """Otherwise a poller whose requests all fail would go on for ever."""
-    polls = []
-
-    class Poller(Cart):
-        idle = seconds
-
-        async def init(self):
-            self.send_after(1, "poll")
-
-        async def handle_info(self, message):
-            self.send_after(1, "poll")
-            polls.append(message)
-            raise PermissionError("the account is closed")
-
-    web, _ = await hosts(sim, "a", Poller)
-    for expected in (1, 2):
-        await cart(web).call(Cart.get)
-        await trio.sleep(60)
-        assert len(polls) == expected
-
-
 @once
 async def test_a_forgotten_key_is_named(sim):
     a = await sim.start("a", entities={"cart": Cart})

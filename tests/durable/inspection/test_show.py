@@ -82,6 +82,8 @@ class Bank(GenServer):
             self.send_after(60 - number, ("tick", SecretStr("sesame")))
         await self.work["k"].start()
 
+    def handle_info(self, message): ...
+
     @call
     def crash(self):
         raise ValueError

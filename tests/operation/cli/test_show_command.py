@@ -23,6 +23,8 @@ class Shop(GenServer):
         self.send_after(3600, HOSTILE)
         await self.restock["tea"].start()
 
+    def handle_info(self, message): ...
+
     @task
     async def restock(self, run):
         await trio.sleep_forever()

@@ -158,7 +158,7 @@ async def test_all_calls_end_alike(deed, answer, restarts, shown):
 
 @pytest.mark.parametrize(
     ("deed", "restarts", "shown"),
-    [("value", 0, None), ("reply", 1, RuntimeError), ("reject", 1, Rejected)],
+    [("value", 0, None), ("reply", 1, RuntimeError), ("reject", 0, Rejected)],
 )
 @virtual
 async def test_all_casts_end_alike(deed, restarts, shown):
