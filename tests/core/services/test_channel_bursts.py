@@ -104,6 +104,21 @@ async def test_a_burst_lasts_5_seconds(sim):
     node.channels.leave("x")
 
 
+@pytest.mark.parametrize(("size", "pause"), [(20_000, 0), (1, 6)])
+@once
+async def test_a_client_has_the_same_limits(sim, size, pause, caplog):
+    node = await sim.start("a")
+    async with client_of(sim, "a") as client:
+        client.channels.join("x", hang)
+        await until(lambda: node.channels.members("x"))
+        for _ in range(2):
+            await send(node, 550, bytes(size))
+            await trio.sleep(pause or 1)
+        assert client.channels._joined["x"][0].waiting == 1000
+        client.channels.leave("x")
+    assert "its handler is too slow" in caplog.text
+
+
 @once
 async def test_a_slow_handler_lags_by_seconds_and_not_by_minutes(sim):
     async def slow(message):
