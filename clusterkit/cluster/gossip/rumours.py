@@ -60,7 +60,7 @@ class Rumours(Generic[V]):
         self._rng = rng
         self._send = send
         self._unsent: dict[str, dict[str, V]] = {}
-        self._under_way: set[str] = set()
+        self._under_way: dict[str, None] = {}  # a set's order would depend on hashes
         self._waiting: dict[str, list[DeliveryWait[V]]] = {}
 
     def __repr__(self) -> str:
@@ -76,7 +76,7 @@ class Rumours(Generic[V]):
         for name, value in names.items():
             unsent.setdefault(name, value)
         if peer not in self._under_way:
-            self._under_way.add(peer)
+            self._under_way[peer] = None
             self._background.spawn(self._run, peer)
 
     async def wait_sent(self, name: str, is_enough: Callable[[V], bool]) -> None:
@@ -117,7 +117,7 @@ class Rumours(Generic[V]):
             self.failed += 1
         finally:
             self._unsent.pop(peer, None)
-            self._under_way.discard(peer)
+            del self._under_way[peer]
             for wait in (*waiting, *self._waiting.pop(peer, [])):
                 wait.over.set()
 

@@ -11,6 +11,7 @@ import trio.testing
 
 from clusterkit.cluster.gossip.rumours import FIRST_PAUSE, LAST_PAUSE, Rumours
 from clusterkit.errors import NodeDown
+from tests.promises import Promise
 
 
 class Tasks:
@@ -151,3 +152,29 @@ async def test_wait_sent_returns_when_a_neighbour_cannot_be_reached(
     with trio.fail_after(5):
         await rumours.wait_sent("y", bool)
     assert rumours.failed == 1
+
+
+@Promise("simulator-repeats-seed")
+async def test_a_caller_waits_for_the_neighbours_in_a_fixed_order(
+    tasks, autojump_clock
+):
+    """In the order of a set, how often the caller wakes would depend on `PYTHONHASHSEED`."""
+    peers = [f"n{number}" for number in range(12)]
+
+    async def send(peer, names):
+        await trio.sleep(peers.index(peer))
+        return {}
+
+    class Wakes(trio.abc.Instrument):
+        def before_task_step(self, task):
+            if task is caller:
+                wakes.append(int(trio.current_time() - began))
+
+    rumours, wakes = Rumours(tasks, Random(1), send), []
+    caller = trio.lowlevel.current_task()
+    for peer in peers:
+        rumours.add(peer, {"x": 1})
+    trio.lowlevel.add_instrument(Wakes())
+    began = trio.current_time()
+    await rumours.wait_sent("x", bool)
+    assert wakes == [*range(len(peers))]
