@@ -93,9 +93,17 @@ class BatchSender:
 
     def room(self, node: str) -> int:
         """Return the bytes that a batch to a node should not exceed."""
+        return min(MAX_BYTES, self.most(node))
+
+    def most(self, node: str) -> int:
+        """Return the bytes that surely fit into a message to a node."""
         limit = self._runtime.config.max_message
         link = self._runtime.kernel.peers.get(node)
-        return min(MAX_BYTES, min(limit, link.max_message if link else limit) // 2)
+        return min(limit, link.max_message if link else limit) // 2
+
+    def is_full(self, node: str, casts: list[bytes]) -> bool:
+        """Return whether a `give` has so many casts for a key that its receiver expects more."""
+        return len(casts) >= MAX_KEYS or 2 * sum(map(len, casts)) >= self.room(node)
 
     def send(self, node: str, event: str, request: BatchItem) -> BatchItem:
         """Queue an item for the next batch to a node's handler `event`; return the item."""

@@ -7,6 +7,7 @@ docs/internals/architecture.md follows a remote call. Other messages differ like
   node that is down.
 - A stream opens like a call, and its handler's result is the reply.
 - For an entity, a resolver names the owner of the key. Middleware sees each try.
+  Just after the hosts have changed, `cast_order` may delay a message for a key that has moved.
 - A call to a durable entity has a `DurableCall`, which decides whether the router
   repeats it. Only its first try can take a shortcut. A post from outside is such a call;
   a post from a turn joins that turn's commit.
