@@ -17,7 +17,7 @@ from tests.durable.bank import HIDDEN, MIX, SET_ASIDE, UNFINISHED, Bank
 from tests.waiting import until
 
 ROOT = Path(__file__).parents[2]
-COOKIE = "monster"
+COOKIE = "a cookie for other machines"
 TELLERS = 6
 
 APP = """

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from clusterkit.cli.output.printer import Output
     from clusterkit.settings.values import Settings
 
-ANY: Final = "any"
+ANY: Final = "any-name-or-cookie"
 """A valid name and cookie, in place of missing ones."""
 
 

@@ -36,7 +36,7 @@ POSTED = {"/control", "/gossip", "/ui/action", "/ui/tasks", "/ui/limits"}
 STRANGERS = [
     {},
     bearer("the token of a customer"),
-    {"authorization": "Basic YTpi", "host": "localhost", "clusterkit.own_port": "1"},
+    {"authorization": "Basic YTpi", "host": "localhost"},
 ]
 
 
@@ -47,7 +47,7 @@ def in_fastapi(pages, prefix):
 
 
 def by_hand(pages, prefix):
-    """Route as many an `asgi.py` of Django does: without a trace in the scope."""
+    """Route as many an `asgi.py` of Django does: without a root path."""
 
     async def site(scope, receive, send):
         path = scope.get("path", "").removeprefix(prefix)
@@ -75,7 +75,10 @@ def visitor_of(site, prefix=""):
 async def visit_all(pages, expected):
     """Ask each route, behind each router, as each stranger."""
     for name, router in ROUTERS.items():
-        for prefix in ("/cluster", ""):
+        # Without a prefix, the last two routers pass the server's request on as it is.
+        for prefix in (
+            ("/cluster", "") if name in ("starlette", "fastapi") else ("/cluster",)
+        ):
             visitor = visitor_of(router(pages, prefix), prefix)
             for headers in STRANGERS:
                 for path, status in expected.items():
@@ -155,8 +158,10 @@ async def test_one_application_is_open_on_its_own_port_and_locked_on_that_of_a_s
         pages = web.app(node)
         async with serving(pages) as url, httpx.AsyncClient(base_url=url) as client:
             await check_shown(client)
-            for router in (ROUTERS["starlette"], by_hand):
-                async with serving(router(pages, "")) as site:
+            await check_shown(visitor_of(pages))
+            for router, prefix in ((ROUTERS["starlette"], ""), (by_hand, "/cluster")):
+                async with serving(router(pages, prefix)) as address:
+                    site = address + prefix
                     assert (await client.get(f"{site}/list")).status_code == 401
                     assert "public=True" in (await client.get(f"{site}/ui")).text
 

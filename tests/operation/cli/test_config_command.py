@@ -235,6 +235,15 @@ async def test_check_takes_the_options_of_run(cli, folder):
     assert "cannot dial 0.0.0.0" in ran.err
 
 
+async def test_check_refuses_a_short_cookie_beyond_loopback_but_no_missing_one(
+    cli, monkeypatch
+):
+    words = ("config", "check", "node.toml", "--advertise", "one.example")
+    assert (await cli(*words)).status == 0
+    monkeypatch.setenv("CLUSTERKIT_COOKIE", "monster")
+    assert "at least 16 bytes" in (await cli(*words)).err
+
+
 async def test_check_only_warns_of_what_run_may_get_from_its_arguments(cli, folder):
     (folder / "node.toml").write_text("port = 0\n")
     ran = await cli("config", "check", "node.toml")

@@ -117,7 +117,7 @@ async def test_all_commands_and_pages(foo, at_foo, client, show_values):
         if event["event"] in awaited:
             shown[event["event"]] = json.dumps(event)
     shown["top"] = json.dumps(await ask("top", timeout=20.0))
-    browser = client_of(web.app(foo, operator_secret=SECRET, public=True))
+    browser = client_of(web.app(foo, operator_secret=SECRET))
     for page in ("/ui", "/ui?entities=order", "/ui?entities=order&key=a"):
         shown[page] = (await browser.get(page, headers=OPERATOR)).text
     expected = {*shown, *WITH_VALUES} if show_values else set()
