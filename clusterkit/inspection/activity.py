@@ -14,6 +14,7 @@ from clusterkit.inspection.stacks import Stacks
 from clusterkit.runtime.faults import text_of
 from clusterkit.runtime.middleware.chain import KIND_NAMES
 from clusterkit.runtime.process.loop import CALLBACK, INFO
+from clusterkit.runtime.process.mailbox import Heard
 from clusterkit.runtime.process.stuck_handlers import handler_name, handlers_of
 from clusterkit.runtime.process.timers import timers_of
 from clusterkit.wire import messages as m
@@ -87,7 +88,7 @@ def _handler_and_kind(record: list[Any]) -> tuple[str, str] | None:
     if kind == INFO:
         return "handle_info", "info"
     if kind == CALLBACK and record[2:]:
-        return record[2], "task"
+        return record[2], "channel" if type(record) is Heard else "task"
     is_post = kind == CALLBACK and type(getattr(record[1], "__self__", None)) is Inbox
     return ("(next post)", "post") if is_post else None
 

@@ -108,6 +108,7 @@ async def send(node, values):
         await node.channels.send("items", value)
 
 
+@Promise("channel-method-in-mailbox")
 @both
 @pytest.mark.parametrize(
     "how",
@@ -136,6 +137,7 @@ async def test_a_marked_method_loses_no_update(sim, kind, how, caplog):
     assert "channel_" not in caplog.text
 
 
+@Promise("channel-method-in-mailbox")
 @both
 @pytest.mark.parametrize(
     "how",

@@ -1,11 +1,10 @@
 """From threads, too, the actor core warns of a mistake and reports nothing false."""
 
-from threading import Event
 from time import monotonic, sleep
 
 import pytest
 
-from clusterkit import Config, GenServer, aio, blocking, call, cast
+from clusterkit import Config, aio, blocking, call
 from tests.waiting import TIMEOUT
 
 PATIENT = Config(down_after=TIMEOUT, dead_after=2 * TIMEOUT)
@@ -21,25 +20,6 @@ def wait_for(condition):
     while not condition():
         assert monotonic() < deadline
         sleep(0.01)
-
-
-def test_a_marked_method_on_a_channel_is_logged_and_still_runs(caplog):
-    class Stock(GenServer):
-        def init(self):
-            stocks.append(self)
-
-        @cast
-        def count(self, message):
-            has_run.set()
-
-    stocks, has_run = [], Event()
-    with cluster("a", actors={"stock": Stock}) as node:
-        node.channels.join("items", stocks[0].count)
-        node.channels.send("items", 1)
-        assert has_run.wait(TIMEOUT)
-        node.stop("stock@a")
-    assert "channel_bypasses_mailbox method=Stock.count" in caplog.text
-    assert "not_stopped" in caplog.text
 
 
 def test_a_failed_start_takes_back_its_offer():
