@@ -276,10 +276,9 @@ async def test_a_value_that_cannot_be_kept_is_an_error_at_the_first_message(
     sim, cls, cause, store, caplog
 ):
     a = await host(sim, cls, store=store)
-    assert await cart(a).call(cls.add, "x") == 1
-    assert errors(caplog) == ["dump_failed"]
-    assert cause in caplog.records[-1].fields["error"]
-    assert await cart(a).call(cls.add, "x") == 2
+    with pytest.raises(RemoteFault, match=f"EncodeError.*{cause}"):
+        await cart(a).call(cls.add, "x")
+    assert not errors(caplog)
     if store:
         with pytest.raises(NotSaved, match=cause):
             await cart(a).call(cls.keep)

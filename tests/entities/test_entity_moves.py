@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -231,7 +232,8 @@ async def test_a_value_that_cannot_travel_is_reported_and_costs_itself(
 
     web, a = await hosts(sim, "a", Spoilt)
     await fill(web)
-    await cart(web, "bad").call(Spoilt.spoil)
+    with nullcontext() if isinstance(value, str) else pytest.raises(RemoteFault):
+        await cart(web, "bad").call(Spoilt.spoil)
     small = Config(max_message=8192)
     async with listening(a, EntityLost) as lost:
         await sim.start("b", entities={"cart": Cart}, seeds=[a.address], config=small)

@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+import trio
 
 import clusterkit
 from clusterkit import Entity, GenServer, Middleware, call, cast
@@ -77,6 +78,10 @@ class Unborn(Entity, Shop):
 
 
 class Undumpable(Entity, Shop):
+    @call
+    def works(self):
+        pass
+
     def dump(self):
         fail()
 
@@ -88,6 +93,12 @@ class Broken(Middleware):
     def incoming(self, message):
         if message.event == "strange":
             fail()
+
+
+async def dump(node):
+    await node.cast("undumpable/1", "later")
+    await trio.sleep(0.1)
+    await node.call("undumpable/1", "works")  # which gets the error
 
 
 async def channel(node):
@@ -128,7 +139,7 @@ CRASHES = {
         "shop",
         "strange",
     ),
-    "dump": (lambda n: n.cast("undumpable/1", "later"), "dump_failed", None, None),
+    "dump": (dump, "dump_failed", None, None),
     "channel": (channel, "channel_handler_failed", None, None),
     "service": (service, "service_failed", None, None),
     "job": (job, "job_failed", None, None),

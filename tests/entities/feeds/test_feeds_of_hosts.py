@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from clusterkit import Config, Middleware, Rejected
-from clusterkit.errors import MailboxFull
+from clusterkit.errors import MailboxFull, RemoteFault
 from clusterkit.feeds.host import FeedHost
 from clusterkit.testing import simulated
 from clusterkit.wire.feeds import (
@@ -216,8 +216,11 @@ async def test_a_merge_and_a_lost_value_give_a_snapshot(sim):
         other = encode_value(node.kernel.codec, ["merged"])
         node._runtime.local("cart/k").receive([other])
         assert await seen(updates, 4) == [[], ["merged"]]
-        await ref.call(Plain.say, "unsendable")
-        assert await seen(updates, 14) == ["unsendable", ["merged"]]
+        with pytest.raises(RemoteFault, match="EncodeError"):
+            await ref.call(Plain.say, "unsendable")
+        assert await seen(updates, 14) == ["unsendable"]  # it does not go idle
+        node._runtime.local("cart/k").close("shutdown")
+        assert await seen(updates, 14) == [["merged"]]
 
 
 @Promise("snapshot-after-gap")
