@@ -60,6 +60,7 @@ class Plan:
         disk: Whether the hosts have state files.
         delay: That of the network.
         latency: That of the store.
+        has_new_seeds: Whether both seeds are new hosts, even if an old host lives on.
     """
 
     seed: int
@@ -74,6 +75,7 @@ class Plan:
     disk: bool = False
     delay: float = 0.001
     latency: float = 0.001
+    has_new_seeds: bool = False
 
     @classmethod
     def drawn(cls, seed):
@@ -98,6 +100,7 @@ class Plan:
             disk=rng.random() < 0.5,
             delay=rng.choice((0.001, 0.001, 0.02)),
             latency=rng.choice((0.001, 0.001, 0.02, 0.1, 0.2)),
+            has_new_seeds=rng.random() < 0.7,
         )
 
     @property
@@ -141,7 +144,8 @@ class StartsWorld:
         sim.network.everywhere(delay=plan.delay, spread=plan.delay / 2)
         sim.store(STORE).latency(plan.latency, spread=plan.latency / 2)
         names = await self._end_old_hosts()
-        self._seeds, self._starting = [*self.ready, *names][:2], len(names)
+        self._seeds = (names if plan.has_new_seeds else [*self.ready, *names])[:2]
+        self._starting = len(names)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_masters)
             async with trio.open_nursery() as starts:
