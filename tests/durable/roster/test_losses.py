@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from clusterkit import Config, DurableEntity, TaskRun, call, saga
+from clusterkit.errors import RingError
 from tests.durable.roster.apps import STORE, Exports, once, start_ring
 from tests.promises import Promise
 from tests.sim.rings import members
@@ -88,7 +89,9 @@ async def test_a_host_that_leaves_keeps_its_tasks_beside_one_that_is_offline(sim
     a.set_online(False)
     await trio.sleep(2)
     keys = await app.begin(a)
-    await b.gossip.leave()
+    with pytest.raises(RingError):
+        await b.gossip.leave()
+    await b.gossip.leave(force=True)
     await trio.sleep(10)
     app.may_end.set()
     await trio.sleep(2)
