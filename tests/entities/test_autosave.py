@@ -276,7 +276,7 @@ async def test_a_value_that_cannot_be_kept_is_an_error_at_the_first_message(
     sim, cls, cause, store, caplog
 ):
     a = await host(sim, cls, store=store)
-    with pytest.raises(RemoteFault, match=f"EncodeError.*{cause}"):
+    with pytest.raises(RemoteFault, match=f"DumpFailed.*{cause}"):
         await cart(a).call(cls.add, "x")
     assert not errors(caplog)
     if store:

@@ -102,10 +102,8 @@ def box(base=clusterkit.Entity, seconds=None):
 
 def fails():
     """Expect the error that names the class and both remedies."""
-    text = (
-        r"EncodeError: the call has run.*Box.dump.*Hidden.*annotation of dump.*register"
-    )
-    return pytest.raises(RemoteFault, match=text)
+    text = r"the call has run.*Box.dump.*Hidden.*annotation of dump.*register"
+    return pytest.raises(EncodeError, match=text)
 
 
 @stores

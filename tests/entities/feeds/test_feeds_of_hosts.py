@@ -216,7 +216,7 @@ async def test_a_merge_and_a_lost_value_give_a_snapshot(sim):
         other = encode_value(node.kernel.codec, ["merged"])
         node._runtime.local("cart/k").receive([other])
         assert await seen(updates, 4) == [[], ["merged"]]
-        with pytest.raises(RemoteFault, match="EncodeError"):
+        with pytest.raises(RemoteFault, match="DumpFailed"):
             await ref.call(Plain.say, "unsendable")
         assert await seen(updates, 14) == ["unsendable"]  # it does not go idle
         node._runtime.local("cart/k").close("shutdown")
