@@ -17,7 +17,6 @@ from math import inf
 
 import pytest
 
-from clusterkit.entities.handover.actor import HandoverActor
 from clusterkit.entities.handover.forwarded import ForwardedCasts
 from clusterkit.runtime.send import cast_order
 from clusterkit.runtime.send.cast_order import CastOrder
@@ -76,7 +75,7 @@ def held_entities_block(forwarded, sender, name):
 RULES = {
     "forwarded_go_ahead": Rule(returns(ForwardedCasts, "_is_forwarded", True), 5),
     "start_waits_for_batches": Rule(returns(ForwardedCasts, "more_due_by"), 5),
-    "batches_exceed_mailbox": Rule(returns(HandoverActor, "_can_wait", True), 17),
+    "batches_exceed_mailbox": Rule(returns(ForwardedCasts, "are_urgent", False), 17),
     "sender_asks": Rule(returns(CastOrder, "is_blocked", False), 10),
     "host_admits_casts": Rule(returns(ForwardedCasts, "has_casts_of", False), 58),
     "calls_wait": Rule(calls_do_not_wait, 0),

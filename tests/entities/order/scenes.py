@@ -92,6 +92,8 @@ class Stage:
         """Begin the move, and wait until a sender has heard of it."""
         if how == "stop":
             self.spawn(self.sim.stop, "a")
+        elif how == "weight":  # `a` stays a host
+            await self.sim.nodes["b"].gossip.update(self.sim.nodes["a"].info, 1)
         else:
             self.sim.nodes["a"].set_online(False)
         await eventually(lambda: self.owner(self.keys[0], seen_by) == "b")
@@ -218,12 +220,11 @@ async def full_on_new_host(stage):
     b = stage.sim.nodes["b"]
     stage.sim.delay("web", "a", 0.3)
     await door.cast(Door.put, 0)
-    await stage.sim.nodes["a"].gossip.update(stage.sim.nodes["a"].info, 1)
-    await eventually(lambda: stage.owner(stage.keys[0], b) == "b")
+    await stage.move("weight")
     await b.call(door.name, "where")
     for seconds in 1.5, *[0] * 5:
         await b.cast(door.name, "pause", seconds)
-    await eventually(lambda: stage.owner(stage.keys[0]) == "b")
+        await trio.sleep(0.001)
     await door.cast(Door.put, 1)
     await stage.expect(2)
 

@@ -13,7 +13,7 @@ from tests.waiting import eventually
 
 @Promise("order-survives-move")
 @pytest.mark.parametrize("store", [None, "db"])
-@pytest.mark.parametrize("how", ["stop", "offline"])
+@pytest.mark.parametrize("how", ["stop", "weight"])
 @pytest.mark.parametrize("size", [5, 1200])
 def test_later_casts_stay_behind_a_backlog(how, store, size):
     play(scenes.backlog, how, store, size)
