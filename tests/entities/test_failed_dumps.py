@@ -182,7 +182,7 @@ async def test_a_shutdown_reports_the_changes_since_the_last_save(sim):
 
 
 @once
-async def test_a_reminder_does_not_crash_the_entity(sim):
+async def test_a_reminder_waits_and_runs_once(sim):
     class Reminded(box()):
         @call
         async def plan(self):
@@ -197,9 +197,29 @@ async def test_a_reminder_does_not_crash_the_entity(sim):
     await a.call("cart/k", "add", 1)
     with suppress(RemoteFault):
         await a.call("cart/k", "spoil")
-    await until(lambda: len(runs) > 1, 120)
-    assert await a.call("cart/k", "mend") == [1]
-    assert counts(a).crashed == 0
+    await trio.sleep(60)
+    assert (await a.call("cart/k", "mend"), runs) == ([1], [])
+    await trio.sleep(600)
+    assert (counts(a).crashed, runs) == (0, ["soon"])
+
+
+@once
+async def test_a_concurrent_handler_that_is_under_way_fails_no_other_call(sim):
+    class Cache(box()):
+        @call(concurrent=True)
+        async def fetch(self, seconds):
+            self.items.append(marker := trio.Event())
+            await trio.sleep(seconds)
+            self.items.remove(marker)
+
+    a = await sim.start("a", entities={"cart": Cache})
+    async with trio.open_nursery() as nursery:
+        for seconds in 1, 2:
+            nursery.start_soon(a.call, "cart/k", "fetch", seconds)
+        await trio.sleep(0.5)
+        assert await a.call("cart/k", "size") == 2
+        await trio.sleep(1)
+        assert await a.call("cart/k", "size") == 1
 
 
 # Real nodes, which check only the first messages.

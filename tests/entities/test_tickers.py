@@ -100,7 +100,7 @@ async def ticks_in_ten_seconds(ticker):
     ("faults", "starts"),
     [
         ({"bad_ticks": [2]}, 2),
-        ({"bad_starts": [1]}, 2),
+        ({"bad_ticks": [2], "bad_starts": [2]}, 3),
         ({"bad_ticks": [2], "early_bad_starts": [2, 3]}, 4),
     ],
     ids=["tick", "init", "restart"],
@@ -112,6 +112,14 @@ async def test_the_ticks_go_on_after_a_crash(sim, ticker, faults, starts):
     await begin(sim, ticker)
     assert await ticks_in_ten_seconds(ticker) == 10
     assert len(ticker.starts) == starts
+
+
+@once
+async def test_an_entity_that_has_never_started_does_not_restart(sim, ticker):
+    ticker.bad_starts = [1]
+    await begin(sim, ticker)
+    await trio.sleep(60)
+    assert (len(ticker.starts), ticker.ticks) == (1, [])
 
 
 @pytest.mark.parametrize("after", [0, 2], ids=["pending", "due"])
@@ -139,8 +147,8 @@ async def test_a_due_timer_can_be_cancelled(sim, ticker):
 @pytest.mark.parametrize("fault", ["bad_ticks", "bad_starts"])
 @once
 async def test_the_restarts_end_at_the_intensity(sim, ticker, fault):
-    ticker.period = 0
-    setattr(ticker, fault, range(1000))
+    ticker.period, ticker.bad_ticks = 0, [1]
+    setattr(ticker, fault, range(2 if fault == "bad_starts" else 1, 1000))
     ref = await begin(sim, ticker)
     await trio.sleep(60)
     assert len(ticker.starts) == 4

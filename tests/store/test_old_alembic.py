@@ -52,6 +52,16 @@ async def test_the_first_start_is_refused_and_leaves_no_table_to_drop(
     assert run(sqlite_url, "select name from sqlite_schema") == [("alembic_version",)]
 
 
+async def test_a_renamed_table_of_versions_counts(sqlite_url, postgres, install):
+    install("1.17.2")
+    table = "create table revision (version_num VARCHAR(32) NOT NULL)"
+    run(sqlite_url, table)
+    await assert_refused(sqlite_url)
+    postgres.execute(f"create database {(database := postgres.fresh_name())}")
+    postgres.execute(table, database)
+    await assert_refused(postgres.url(database))
+
+
 @pytest.mark.parametrize("version", ["1.18.0", "2.0b1"])
 async def test_a_later_alembic_is_welcome(sqlite_url, install, version):
     install(version)

@@ -120,6 +120,21 @@ async def test_a_client_has_the_same_limits(sim, size, pause, caplog):
 
 
 @once
+async def test_a_burst_for_a_slow_handler_displaces_no_later_message(sim):
+    async def slow(message):
+        await trio.sleep(0.02)
+        values.append(message.value)
+
+    values, node = [], await sim.start("a")
+    node.channels.join("x", slow)
+    await send(node, 3000)
+    for _ in range(60):
+        await trio.sleep(1)
+        await send(node, 1, 1)
+    await until(lambda: len(values) == 3060)
+
+
+@once
 async def test_a_slow_handler_lags_by_seconds_and_not_by_minutes(sim):
     async def slow(message):
         await trio.sleep(0.005)

@@ -184,6 +184,12 @@ async def test_a_load_balancer_keeps_the_site_in_service_and_counts_as_no_intrud
         assert pages.state.gate.refused == {"/health": 1}
 
 
+async def test_the_option_public_also_locks_an_application_that_is_not_mounted():
+    async with unready_node() as node:
+        visitor = visitor_of(web.app(node, public=False))
+        assert (await visitor.get("list")).status_code == 401
+
+
 def test_a_text_does_not_make_an_application_public():
     with pytest.raises(ConfigError, match="public must be True or False"):
         web.app(public="false")
