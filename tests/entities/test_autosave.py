@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections import Counter, OrderedDict, defaultdict
 
 import pytest
@@ -12,13 +11,13 @@ from clusterkit import Entity, call, cast
 from clusterkit.entities.saving.autosave import INTERVAL
 from clusterkit.errors import NotSaved, RemoteFault
 from clusterkit.testing import simulated
+from tests.entities.saves import STORE, errors, row
 from tests.promises import Promise
 from tests.sim.rings import until
 
 from .carts import Cart, cart, counts, each
 
 once = simulated(seeds=[0])
-STORE = "app.db"
 SOON = INTERVAL + 0.5
 
 
@@ -46,14 +45,6 @@ class Busy(Cart):
 
 async def host(sim, cls=Busy, name="a", store=STORE):
     return await sim.start(name, entities={"cart": cls}, store=store)
-
-
-async def row(node, key="k"):
-    return (await node.store.load("cart", key))[1]
-
-
-def errors(caplog):
-    return [r.event for r in caplog.records if r.levelno >= logging.ERROR]
 
 
 @pytest.mark.parametrize("handler", [Busy.add, Busy.quick], ids=repr)

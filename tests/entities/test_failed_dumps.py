@@ -18,7 +18,7 @@ from clusterkit.testing import simulate, simulated
 from tests.sim.rings import listening, until
 
 from .carts import counts
-from .test_autosave import STORE, errors, row
+from .saves import STORE, errors, row
 
 once = simulated(seeds=[0])
 stores = pytest.mark.parametrize("store", [STORE, None])

@@ -251,3 +251,19 @@ def run(home, monkeypatch):
             return Run(popen)
 
         yield start
+
+
+@pytest.fixture
+def piped(at_foo, monkeypatch):
+    """Run the program in this process, with these bytes in a pipe as its input."""
+
+    async def run(data, *words):
+        reader, writer = os.pipe()
+        os.write(writer, data)
+        os.close(writer)
+        with os.fdopen(reader) as stdin:
+            monkeypatch.setattr(sys, "stdin", stdin)
+            monkeypatch.setattr("clusterkit.cli.prompt.pipe.STDIN", reader)
+            return await at_foo(*words)
+
+    return run

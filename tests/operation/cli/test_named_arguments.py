@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import sys
 from functools import partial
@@ -16,7 +17,6 @@ from clusterkit.cli.parsing.parser import parse_line
 from clusterkit.cli.parsing.tokenizer import split
 from clusterkit.errors import BadArguments
 from tests.durable.hosts import Hosts, environment
-from tests.operation.cli.test_pipe import answers, piped  # noqa: F401 - a fixture
 from tests.waiting import eventually
 
 UNSET = object()
@@ -144,9 +144,9 @@ async def test_the_handler_gets_named_values(at_foo, foo, start_node, target, ca
     assert "hunter2" not in caplog.text
 
 
-async def test_a_script_names_parameters(piped):  # noqa: F811
+async def test_a_script_names_parameters(piped):
     ran = await piped(b'call desk anything other="1" value={"a": 1}\r\n')
-    assert [answer["data"] for answer in answers(ran)] == [[{"a": 1}, "1"]]
+    assert json.loads(ran.out)["data"] == [{"a": 1}, "1"]
 
 
 OLD = """
