@@ -59,7 +59,7 @@ class Autosave:
         now = self._host.runtime.now
         until = now() + SLICE_SECONDS  # then other tasks get to run
         for index, activation in enumerate(list(self._host.activations()), 1):
-            has_dumped = self._visit(activation)
+            has_dumped = self.visit(activation)
             if index % YIELD_EVERY == 0 or (has_dumped and now() >= until):
                 await trio.lowlevel.checkpoint()
                 until = now() + SLICE_SECONDS
@@ -67,7 +67,7 @@ class Autosave:
             while self._saves >= BATCH or self._bytes >= BATCH_BYTES:
                 await self._progress.park()
 
-    def _visit(self, activation: Activation) -> bool:
+    def visit(self, activation: Activation) -> bool:
         """Save an entity now or after its handler; return whether `dump` has run."""
         stored = activation.stored
         if stored is None or stored.seen == _QUEUED or activation.state != "running":

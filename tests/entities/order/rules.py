@@ -93,7 +93,7 @@ SCENES = {
     "few_casts_are_held": (sets(cast_order, "MAX_HELD", inf), scenes.fast_sender),
     "block_ends_in_time": (sets(cast_order, "WINDOW", 2), scenes.silent_old_host),
     "call_keeps_half_its_time": (
-        returns(cast_order, "halfway", inf),
+        returns(cast_order, "_halfway", inf),
         lambda stage: scenes.silent_old_host(stage, 0.3),
     ),
     "held_casts_fit_an_outbox": (

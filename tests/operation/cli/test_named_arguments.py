@@ -149,6 +149,13 @@ async def test_a_script_names_parameters(piped):
     assert json.loads(ran.out)["data"] == [{"a": 1}, "1"]
 
 
+def test_a_misspelt_name_behind_the_last_parameter_is_named():
+    with pytest.raises(
+        BadArguments, match=r"seat is no parameter.*org, firmware, seats"
+    ):
+        built("enrol hsl 1.0 2 seat=3")
+
+
 OLD = """
 from clusterkit import Entity, call
 
@@ -159,8 +166,9 @@ class Stall(Entity, kind="stall"):
 
 
 async def test_the_previous_release_on_the_other_side(
-    cli, start_node, tmp_path, previous_release
+    cli, start_node, tmp_path, previous_release, monkeypatch
 ):
+    monkeypatch.setattr("tests.durable.hosts.COOKIE", "monster")
     (tmp_path / "stalls.py").write_text(OLD)
     with Hosts(tmp_path, str(tmp_path / "app.db")) as hosts:
         await hosts.start("old", "stall=stalls:Stall", package=previous_release)
