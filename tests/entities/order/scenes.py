@@ -71,11 +71,14 @@ class Stage:
     def __init__(self, sim, nursery):
         self.sim, self.spawn, self.handled = sim, nursery.start_soon, []
 
-    async def start(self, base=Door, *, mailbox=1000, store=None, **of_web):
+    async def start(
+        self, base=Door, *, mailbox=1000, store=None, of_hosts=(), **of_web
+    ):
         body = {"handled": self.handled, "mailbox": mailbox}
         self.cls = type("Door", (base,), body, kind="door")
         self.web = await self.sim.start("web", **of_web)
         options = {"entities": [self.cls], "store": store, "disk": True}
+        options.update(of_hosts)
         for name in "ab":
             await self.sim.start(name, seeds=[self.web.address], **options)
         await trio.sleep(2)

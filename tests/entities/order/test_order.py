@@ -1,12 +1,16 @@
 """One sender's casts keep their order through a move, and that harms no other program."""
 
+import asyncio  # noqa: TID251
+from functools import partial
+
 import pytest
 import trio
 
-from clusterkit import call, cast
+from clusterkit import Middleware, aio, call, cast
 from clusterkit.runtime.send.cast_order import CastOrder
 from tests.entities.order import scenes
 from tests.entities.order.scenes import Door, play
+from tests.fronts.aio.running import HERE, on_asyncio
 from tests.promises import Promise
 from tests.waiting import eventually
 
@@ -198,3 +202,128 @@ def test_a_host_answers_a_senseless_question_with_no_entity(names):
         assert await runtime.call("a", "_entities", "casts", (names,), {}, 1) == []
 
     play(scene)
+
+
+async def silent_move(stage):
+    """Return the entity, whose key stays blocked at `web` for the whole window."""
+    door = await stage.start()
+    await door.cast(Door.pause, 0)
+    stage.sim.delay("web", "a", 0.4)
+    await stage.move()
+    return door
+
+
+@Promise("order-survives-move")
+@pytest.mark.parametrize("verb", ["cast", "call"])
+def test_the_messages_of_many_tasks_leave_a_block_in_order(verb):
+    async def scene(stage):
+        door = await silent_move(stage)
+        for n in range(150):
+            stage.spawn(
+                getattr(door, verb), Door.put if verb == "cast" else Door.add, n
+            )
+            await trio.sleep(0.001)
+        await stage.expect(150)
+        assert not stage.web._runtime.router.order.held
+
+    play(scene)
+
+
+@Promise("order-survives-move")
+@pytest.mark.parametrize("away", [0.1, 0.8])
+def test_casts_keep_their_order_if_the_key_comes_back_before_it_has_left(away):
+    async def scene(stage):
+        door = await stage.start()
+        for n in range(10):
+            if n == 5:
+                await stage.move()
+            await door.cast(Door.put, n, 0.1 if n else 2)
+            await trio.sleep(0.02)
+        await trio.sleep(away)
+        stage.sim.nodes["a"].set_online(True)
+        await stage.expect(10)
+
+    play(scene)
+
+
+def test_held_casts_of_the_new_host_keep_their_metadata():
+    class Tag(Middleware):
+        def outgoing(self, message):
+            message.metadata["request"] = "7"
+
+    async def scene(stage):
+        await stage.start(of_hosts={"middleware": [Tag()]})
+        door = (b := stage.sim.nodes["b"]).entity(stage.cls, stage.keys[0])
+        await door.cast(Door.put, 0)
+        await stage.move(seen_by=b)
+        for n in range(1, 5):
+            await door.cast(Door.put, n)
+        await stage.expect(5)
+
+    play(scene)
+
+
+def test_a_moved_entity_casts_to_itself_before_its_callers_next_call():
+    class Deferring(Door, kind="door"):
+        @call
+        async def defer(self, item):
+            await self.ref.cast(Door.put, item)
+
+    async def scene(stage):
+        door = await stage.start(Deferring)
+        await stage.sim.nodes["b"].entity(stage.cls, stage.keys[0]).cast(Door.put, 0)
+        stage.sim.delay("b", "a", 0.02)
+        await stage.move()
+        await door.call(Deferring.defer, 1)
+        await door.call(Door.add, 2)
+        await stage.expect(3)
+
+    play(scene)
+
+
+@Promise("order-survives-move")
+@pytest.mark.parametrize("run_in", ["loop", "thread"])
+@on_asyncio
+async def test_gathered_messages_of_asyncio_leave_a_block_in_order(run_in, monkeypatch):
+    class Counter(aio.Entity, kind="counter"):
+        @cast
+        def put(self, n):
+            handled.append(n)
+
+        @call
+        def add(self, n):
+            handled.append(n)
+
+    monkeypatch.setattr(CastOrder, "_with_casts_for", keeps_all)
+    handled, host = [], partial(aio.create_cluster, entities=[Counter], **HERE)
+    async with (
+        host("a") as a,
+        host("b", seeds=[a.address]),
+        aio.create_client(
+            "web", nodes=[a.address], cookie=HERE["cookie"], run_in=run_in
+        ) as client,
+    ):
+
+        async def owners():
+            keys = map(str, range(40))
+            return {key: (await client.owner(key, kind="counter")).id for key in keys}
+
+        while len({*(before := await owners()).values()}) < 2:
+            await asyncio.sleep(0.01)
+        moving = [client.entity(Counter, k) for k, at in before.items() if at == "a"]
+        staying = next(key for key, at in before.items() if at == "b")
+        await client.entity(Counter, staying).call(Counter.add, -3)  # this connects
+        await moving[0].cast(Counter.put, -2)
+        await moving[0].call(Counter.add, -1)
+        await a.set_online(False)
+        while "a" in (await owners()).values():
+            await asyncio.sleep(0.01)
+        casts = (moving[0].cast(Counter.put, n) for n in range(200))
+        calls = (moving[0].call(Counter.add, n) for n in range(200, 210))
+        await asyncio.gather(*casts, *calls)
+    assert handled == [*range(-3, 210)]
+
+
+async def keeps_all(_order, _host, names):
+    await trio.sleep(0.01)
+    return {*names}
