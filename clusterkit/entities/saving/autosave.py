@@ -19,7 +19,8 @@ import trio
 
 from clusterkit.entities.handover.rebalancer import YIELD_EVERY
 from clusterkit.errors import Stale, StoreError
-from clusterkit.runtime.process.loop import BETWEEN, SLICE_SECONDS
+from clusterkit.runtime.process.loop import BETWEEN
+from clusterkit.runtime.time_slice import SLICE_SECONDS
 from clusterkit.store.batch import BATCH, BATCH_BYTES
 
 if TYPE_CHECKING:

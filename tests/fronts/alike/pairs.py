@@ -123,7 +123,7 @@ class Pair:
                     future.set_exception(error)
 
     def _next_job(self):
-        return self._jobs and self._jobs.popleft()
+        return self._jobs.popleft() if self._jobs else None
 
     def run(self, function):
         """Await a function in the front's program."""

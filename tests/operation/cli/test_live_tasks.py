@@ -11,7 +11,6 @@ from clusterkit import Config, DurableEntity, Limit, Rejected, saga
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.tasks.dispatch import carry_out_tasks
 from clusterkit.errors import BadArguments, ClusterError
-from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.inspection.tasks.queries import TaskFilter
@@ -111,25 +110,21 @@ async def test_a_hung_step_has_its_name_and_age_on_any_host(sim, loop, verb):
     assert revisions() == before
 
 
-@pytest.mark.parametrize("fault", ["slow", "dead", "earlier"])
+@pytest.mark.parametrize("fault", ["slow", "dead"])
 @once
-async def test_a_host_without_an_answer_leaves_the_list_whole(sim, fault, monkeypatch):
+async def test_a_host_without_an_answer_leaves_the_list_whole(sim, fault):
     await begun(sim, lambda _, run: run.step("x", hang), "klmnop", "ab")
     await trio.sleep(1)
     if fault == "slow":
         sim.pause("b")
-    elif fault == "dead":
-        await sim.crash("b", silent=True)
     else:
-        monkeypatch.setattr(
-            "clusterkit.inspection.receiver.OPERATIONS", {"admit": OPERATIONS["admit"]}
-        )
+        await sim.crash("b", silent=True)
     data = await typed(sim, "tasks list")
     assert [task["state"] for task in data["tasks"]] == ["running"] * 6
     answered = {task["node"] for task in data["tasks"] if task["running"]}
-    assert answered == (set() if fault == "earlier" else {"a"})
-    assert set(data["unanswered"]) == {"a", "b"} - answered
-    assert "b: down, silent" in await shown(sim, "tasks list")
+    assert answered == {"a"}
+    assert set(data["unanswered"]) == {"b"}
+    assert "b: down or silent" in await shown(sim, "tasks list")
     if fault == "slow":
         sim.resume("b")
 

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from clusterkit import Entity, GenServer, Middleware, Rejected, cast, shortcuts
-from clusterkit.runtime.process.loop import SLICE_SECONDS
+from clusterkit.runtime.time_slice import SLICE_SECONDS
 from clusterkit.wire import messages as m
 from tests.promises import Promise
 from tests.unit.nodes import pair, statistics_of, virtual
