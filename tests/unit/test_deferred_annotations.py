@@ -12,10 +12,11 @@ import pytest
 
 from clusterkit import Entity, GenServer, Middleware, call, cast, stream
 from clusterkit.actors.typecheck.arguments import ArgumentTypes
+from clusterkit.annotations.evaluation import hints_of
+from clusterkit.annotations.forms import fits
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.settings.middleware import made_middleware
 from clusterkit.testing import on_trio, simulated
-from clusterkit.wire.values.declared_types import fits, hints_of
 
 if TYPE_CHECKING:
     from decimal import Decimal

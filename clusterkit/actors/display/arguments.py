@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.introspection import signature_of
-from clusterkit.wire.state.rename_detector import (
-    annotations_of,
+from clusterkit.annotations.evaluation import annotations_in
+from clusterkit.annotations.fields import (
     declared_fields,
-    types_in,
+    is_secret_type,
+    unshown_fields,
 )
-from clusterkit.wire.values.class_fields import is_secret_type, unshown_fields
+from clusterkit.annotations.search import types_in
+from clusterkit.introspection import signature_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -21,7 +22,7 @@ def bare_secrets(
 ) -> list[str]:
     """Return the parameters whose values would show a secret; `args` begins with `self`."""
     signature = signature_of(function)
-    hints = dict(zip(signature.parameters, annotations_of(function), strict=False))
+    hints = dict(zip(signature.parameters, annotations_in(function), strict=False))
     try:
         given = signature.bind_partial(*args, **kwargs).arguments
     except TypeError:  # any value may be meant for any parameter

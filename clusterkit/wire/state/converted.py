@@ -9,6 +9,7 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.annotations import MISSING
 from clusterkit.wire.state.containers import ANY, Items, Map
 from clusterkit.wire.state.flags import flagged_plain_of
 from clusterkit.wire.state.json_text import bytes_of
@@ -23,7 +24,7 @@ from clusterkit.wire.state.schema import (
     shown,
     too_deep,
 )
-from clusterkit.wire.values.class_codecs import MISSING, Reader
+from clusterkit.wire.values.class_codecs import Reader
 from clusterkit.wire.values.registration import (
     record_parts,
     record_whole,

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgpack
 
+from clusterkit.annotations import MISSING
 from clusterkit.errors import DecodeError, NewerState
 from clusterkit.wire.state.builder import schema_of
 from clusterkit.wire.state.flags import UNSET, flagged
@@ -21,7 +22,7 @@ from clusterkit.wire.state.schema import errors_without_values
 from clusterkit.wire.state.unions import CLASS
 from clusterkit.wire.validation import DEEPER, MAX_DEPTH
 from clusterkit.wire.values import extensions as ext
-from clusterkit.wire.values.class_codecs import MISSING, OPTIONAL, VERSION_TAG
+from clusterkit.wire.values.class_codecs import OPTIONAL, VERSION_TAG
 from clusterkit.wire.values.registration import (
     current_registration,
     registered_class,

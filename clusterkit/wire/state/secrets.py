@@ -6,13 +6,13 @@ from contextlib import suppress
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.annotations.fields import is_secret_type, unshown_fields
 from clusterkit.wire.state.containers import ANY, Deque, FixedTuple, Items, Map
 from clusterkit.wire.state.converted import Converted, EncodedSchema
 from clusterkit.wire.state.leaves import INT
 from clusterkit.wire.state.objects import Object, RootModel
 from clusterkit.wire.state.schema import Mismatch, Unsupported
 from clusterkit.wire.state.unions import CLASS, Union, _Tagged, has_tag
-from clusterkit.wire.values.class_fields import is_secret_type, unshown_fields
 from clusterkit.wire.values.registration import registered_class
 
 if TYPE_CHECKING:

@@ -22,7 +22,8 @@ from typing import (
 )
 from zlib import crc32
 
-from clusterkit.wire.values.declared_types import aliased, hints_of, is_typed_dict
+from clusterkit.annotations.evaluation import hints_of
+from clusterkit.annotations.forms import aliased, is_typed_dict
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

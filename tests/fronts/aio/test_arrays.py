@@ -11,9 +11,9 @@ from numpy.typing import ArrayLike, NDArray
 from clusterkit import Config, Entity, GenServer, aio, call, stream
 from clusterkit.actors.display.values import shown
 from clusterkit.aio.web.messages import json_of
+from clusterkit.annotations.forms import fits
 from clusterkit.errors import BadArguments
 from clusterkit.node.commands.json_values import json_value
-from clusterkit.wire.values.declared_types import fits
 from tests.marks import few_seeds
 
 from .running import HERE, on_asyncio

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import dataclasses
 from copy import deepcopy
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from clusterkit.wire.values.class_codecs import MISSING
-from clusterkit.wire.values.declared_types import hints_of, is_typed_dict
+from clusterkit.annotations import MISSING
+from clusterkit.annotations.evaluation import hints_of
+from clusterkit.annotations.forms import is_typed_dict, qualifiers_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -147,3 +149,19 @@ def _of_attribute(attribute: Any, hints: dict[str, Any]) -> Field:
         return converter.converter(value, *more)
 
     return Field(annotation, factory=make, takes="instance")
+
+
+@lru_cache(maxsize=1024)
+def declared_fields(cls: type) -> dict[str, Field]:
+    """Return the fields of a class; none if it is of another sort."""
+    if cls.__module__ == "pydantic.main" and cls.__name__ == "BaseModel":
+        return {}  # an annotation may name it, but it has no list of fields
+    return fields_of(cls) or {}
+
+
+def is_required_key(cls: Any, name: str) -> bool:
+    """Return whether each value of a `TypedDict` has a key."""
+    # `__required_keys__` misses a qualifier in an annotation that was text.
+    _, qualifiers = qualifiers_of(declared_fields(cls)[name].annotation)
+    is_listed = name in cls.__required_keys__
+    return "Required" in qualifiers or (is_listed and "NotRequired" not in qualifiers)
