@@ -1,6 +1,6 @@
-"""The fields that a class declares, whichever library has made it.
+"""Lists the fields that a class declares, whichever library has made it.
 
-The codecs of registered classes and the state of durable entities both read them here.
+`fields_of` gives each annotation as it is declared, and `field_types` what it means.
 Neither pydantic nor attrs is imported: only a program that uses them has them.
 """
 
@@ -9,11 +9,17 @@ from __future__ import annotations
 import dataclasses
 from copy import deepcopy
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, get_origin
 
 from clusterkit.annotations import MISSING
-from clusterkit.annotations.evaluation import hints_of
-from clusterkit.annotations.forms import is_typed_dict, qualifiers_of
+from clusterkit.annotations.evaluation import cached_by_owner, hints_of
+from clusterkit.annotations.forms import (
+    field_type,
+    filled,
+    is_typed_dict,
+    qualifiers_of,
+    with_defaults,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -154,14 +160,26 @@ def _of_attribute(attribute: Any, hints: dict[str, Any]) -> Field:
 @lru_cache(maxsize=1024)
 def declared_fields(cls: type) -> dict[str, Field]:
     """Return the fields of a class; none if it is of another sort."""
-    if cls.__module__ == "pydantic.main" and cls.__name__ == "BaseModel":
-        return {}  # an annotation may name it, but it has no list of fields
     return fields_of(cls) or {}
 
 
-def is_required_key(cls: Any, name: str) -> bool:
-    """Return whether each value of a `TypedDict` has a key."""
+def field_types(annotation: Any) -> dict[str, Any]:
+    """Return the types of the fields of a class, or of a generic one such as `Page[Item]`."""
+    cls = get_origin(annotation) or annotation
+    if is_model(cls):  # each `Page[Item]` is a class, so a bare `Page` has the defaults
+        annotation = with_defaults(annotation)
+    return {name: filled(hint, annotation) for name, hint in _own_types(cls).items()}
+
+
+@cached_by_owner
+def _own_types(cls: type) -> dict[str, Any]:
+    fields = fields_of(cls) or {}
+    return {name: field_type(cls, name, f.annotation) for name, f in fields.items()}
+
+
+def is_required_key(cls: Any, name: str, annotation: Any = None) -> bool:
+    """Return whether each value of a `TypedDict` has a key, by its `annotation` if given."""
     # `__required_keys__` misses a qualifier in an annotation that was text.
-    _, qualifiers = qualifiers_of(declared_fields(cls)[name].annotation)
+    _, qualifiers = qualifiers_of(annotation or _own_types(cls)[name])
     is_listed = name in cls.__required_keys__
     return "Required" in qualifiers or (is_listed and "NotRequired" not in qualifiers)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.annotations.evaluation import annotations_in
 from clusterkit.annotations.fields import (
-    declared_fields,
+    field_types,
     is_secret_type,
     unshown_fields,
 )
@@ -37,9 +37,9 @@ def _is_bare(values: list[Any], hint: Any) -> bool:
         if type(value) in (list, tuple, dict):
             values += value.values() if type(value) is dict else value
         elif value is not None and not is_secret_type(type(value)):
-            fields = declared_fields(type(value)).items()  # type: ignore[arg-type]
+            fields = field_types(type(value)).items()
             if not fields or any(
-                _is_bare([getattr(value, n, None)], f.annotation) for n, f in fields
+                _is_bare([getattr(value, n, None)], each) for n, each in fields
             ):
                 return True
     return False

@@ -1,0 +1,151 @@
+"""Each form in which an annotation can name the class `X`, as the source of an application."""
+
+import sys
+from typing import NamedTuple
+
+HEAD = """
+from dataclasses import dataclass
+from enum import StrEnum
+import typing
+from typing import Annotated, Generic, NamedTuple, NewType, NotRequired, Optional, Union
+import attrs
+import pydantic
+from typing_extensions import TypeAliasType, TypedDict, TypeVar
+from clusterkit import DurableEntity, call, feed
+
+T, U = TypeVar("T"), TypeVar("U")
+"""
+
+ENTITY = """
+@dataclass
+class State:
+    value: Optional[{0}] = None
+
+class Account(DurableEntity[State], kind="{kind}"):
+    @call
+    def take(self, value: {0}) -> None: ...
+
+    @feed
+    def shown(self) -> {0}: ...
+"""
+
+
+class Shape(NamedTuple):
+    """What holds the `X` in a value: the source of that value, and that of its JSON."""
+
+    value: str
+    json: str
+
+
+BARE = Shape("x", "x")
+LIST = Shape("[x]", "[x]")
+NESTED = Shape("[[[x]]]", "[[[x]]]")
+MAP = Shape("{'body': x}", "{'body': x}")
+KEYS = Shape("dict(body=x)", MAP.json)
+BOX = Shape("Box(body=x)", MAP.json)
+MODEL = Shape("Used.model_construct(body=x)", MAP.json)
+
+
+class Form(NamedTuple):
+    """An annotation, and the definitions that it needs."""
+
+    shape: Shape
+    annotation: str
+    source: str = ""
+
+
+BATCH = "Batch = TypeAliasType('Batch', list[T], type_params=(T,))\n"
+DEFAULT = "D = TypeVar('D', default=X)\n"
+ENVELOPE = "class Envelope(TypedDict, Generic[T]):\n    body: T\n"
+CRATE = "@dataclass\nclass Crate(Generic[T]):\n    body: T\n"
+PAGE = "class Page(pydantic.BaseModel, Generic[T]):\n    body: T\n"
+
+FORMS = {
+    "a class": Form(BARE, "X"),
+    "text": Form(BARE, "'X'"),
+    "an alias": Form(BARE, "A", "A = TypeAliasType('A', X)"),
+    "an alias of text": Form(BARE, "A", "A = TypeAliasType('A', 'X')"),
+    "a NewType": Form(BARE, "A", "A = NewType('A', X)"),
+    "Annotated": Form(BARE, "Annotated[X, 'a remark']"),
+    "a bound": Form(BARE, "B", "B = TypeVar('B', bound=X)"),
+    "a bound as text": Form(BARE, "B", "B = TypeVar('B', bound='X')"),
+    "constraints": Form(BARE, "C", "C = TypeVar('C', X, bytes)"),
+    "a list": Form(LIST, "list[X]"),
+    "text in a list": Form(LIST, "list['X']"),
+    "typing.List": Form(LIST, "typing.List['X']"),
+    "a generic alias": Form(LIST, "Batch[X]", BATCH),
+    "an assigned generic alias": Form(LIST, "Batch[X]", "Batch = list[T]"),
+    "an alias of a generic alias": Form(
+        LIST, "A[X]", f"{BATCH}A = TypeAliasType('A', Batch[U], type_params=(U,))"
+    ),
+    "an alias with a default": Form(
+        LIST, "A", f"{DEFAULT}A = TypeAliasType('A', list[D], type_params=(D,))"
+    ),
+    "nested lists": Form(NESTED, "list[list[list[X]]]"),
+    "a generic alias in itself": Form(NESTED, "Batch[Batch[Batch[X]]]", BATCH),
+    "a recursive alias": Form(NESTED, "Tree", "Tree = list[Union[X, 'Tree']]"),
+    "a recursive TypeAliasType": Form(
+        NESTED, "Tree", "Tree = TypeAliasType('Tree', 'list[X | Tree]')"
+    ),
+    "a dict": Form(MAP, "dict[str, X]"),
+    "swapped variables": Form(
+        MAP, "A[X, str]", "A = TypeAliasType('A', dict[U, T], type_params=(T, U))"
+    ),
+    "a TypedDict": Form(KEYS, "A", "class A(TypedDict):\n    body: X"),
+    "an optional key": Form(KEYS, "A", "class A(TypedDict):\n    body: NotRequired[X]"),
+    "a generic TypedDict": Form(KEYS, "Envelope[X]", ENVELOPE),
+    "an inherited TypedDict": Form(KEYS, "A", f"{ENVELOPE}class A(Envelope[X]): ..."),
+    "a TypedDict inherited twice": Form(
+        KEYS,
+        "A",
+        f"{ENVELOPE}class B(Envelope[U], Generic[U]): ...\nclass A(B[X]): ...",
+    ),
+    "a TypedDict with a default": Form(
+        KEYS, "A", f"{DEFAULT}class A(TypedDict, Generic[D]):\n    body: D"
+    ),
+    "a dataclass": Form(BOX, "Box", "@dataclass\nclass Box:\n    body: X"),
+    "a generic dataclass": Form(BOX, "Box[X]", CRATE.replace("Crate", "Box")),
+    "an inherited dataclass": Form(
+        BOX, "Box", f"{CRATE}class B(Crate[X]): ...\n@dataclass\nclass Box(B): ..."
+    ),
+    "a dataclass with a default": Form(
+        BOX, "Box", f"{DEFAULT}@dataclass\nclass Box(Generic[D]):\n    body: D"
+    ),
+    "a generic attrs class": Form(
+        BOX, "Box[X]", "@attrs.define\nclass Box(Generic[T]):\n    body: T"
+    ),
+    "a generic named tuple": Form(
+        BOX, "Box[X]", "class Box(NamedTuple, Generic[T]):\n    body: T"
+    ),
+    "a model": Form(MODEL, "Used", "class Used(pydantic.BaseModel):\n    body: X"),
+    "a generic model": Form(MODEL, "Page[X]", f"{PAGE}Used = Page[X]"),
+    "an inherited model": Form(MODEL, "Used", f"{PAGE}class Used(Page[X]): ..."),
+}
+"""Most shapes begin with their plain form."""
+
+if sys.version_info >= (3, 12):
+    FORMS |= {
+        "a type statement": Form(BARE, "A", "type A = X"),
+        "a generic type statement": Form(LIST, "A[X]", "type A[V] = list[V]"),
+        "a recursive type statement": Form(
+            NESTED, "A[X]", "type A[V] = list[V | A[V]]"
+        ),
+        "a TypedDict with a parameter": Form(
+            KEYS, "A[X]", "class A[V](TypedDict):\n    body: V"
+        ),
+        "a dataclass with a parameter": Form(
+            BOX, "Box[X]", "@dataclass\nclass Box[V]:\n    body: V"
+        ),
+        "a parameter with a bound": Form(
+            BOX, "Box", "@dataclass\nclass Box[V: X]:\n    body: V"
+        ),
+    }
+
+RECORD = "@dataclass\nclass X:\n    amount: int = 0\n"
+
+
+def source_of(form, x=RECORD, *, is_text=False, kind="account"):
+    """Return a module with the class `x`, and an entity whose annotations have the form."""
+    future = "from __future__ import annotations" * is_text
+    entity = ENTITY.format(form.annotation, kind=kind)
+    return f"{future}\n{HEAD}\n{x}\n{form.source}\n{entity}"
