@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer
-from clusterkit.structured_logging import MistakeFilter
+from clusterkit.structured_logging import MistakeFilter, log
 from clusterkit.testing import simulate
 
 PROGRAM = """
@@ -30,14 +30,14 @@ trio.run(main)
 """
 
 TEST = """
+import logging
 from clusterkit import GenServer
+from clusterkit.structured_logging import log
 from clusterkit.testing import simulated
 
 class Room(GenServer):
-    players = []
-
     def init(self):
-        self.players.append(self.name)
+        log(logging.getLogger("clusterkit.actors"), logging.WARNING, "task_diverged")
 
 @simulated
 async def test_it(sim):
@@ -45,12 +45,12 @@ async def test_it(sim):
 """
 
 
-async def shares_a_list(sim):
+async def makes_a_mistake(sim):
     class Room(GenServer):
-        players = []
-
         def init(self):
-            self.players.append(self.name)
+            log(
+                logging.getLogger("clusterkit.actors"), logging.WARNING, "task_diverged"
+            )
 
     await sim.start("a", actors=dict.fromkeys("xyz", Room), seeds=["gone@nowhere:7022"])
     await trio.sleep(60)
@@ -99,17 +99,17 @@ def test_a_mistake_passes_once_for_each_place_in_the_code():
 def test_a_simulation_warns_of_a_mistake_and_never_raises(action):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter(action)
-        simulate(shares_a_list)
+        simulate(makes_a_mistake)
     [warning] = caught
     assert warning.category is RuntimeWarning
-    assert str(warning.message).startswith("likely mistake: class_attribute_shared")
+    assert str(warning.message).startswith("likely mistake: task_diverged")
 
 
 def test_pytest_shows_the_mistake_of_a_test_that_passes(tmp_path):
     (tmp_path / "test_it.py").write_text(TEST)
     options = "-W", "error", "-p", "no:asyncio", "-p", "no:cacheprovider"
     output = python("-m", "pytest", *options, cwd=tmp_path).stdout
-    assert "RuntimeWarning: likely mistake: class_attribute_shared" in output
+    assert "RuntimeWarning: likely mistake: task_diverged" in output
     assert "1 passed" in output
 
 
