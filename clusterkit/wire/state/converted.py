@@ -20,11 +20,13 @@ from clusterkit.wire.state.schema import (
     ReadContext,
     Schema,
     Unsupported,
+    WithParts,
     redacted,
     shown,
     too_deep,
 )
 from clusterkit.wire.values.class_codecs import Reader
+from clusterkit.wire.values.mutable import is_mutable
 from clusterkit.wire.values.registration import (
     record_parts,
     record_whole,
@@ -82,7 +84,7 @@ class Converted(Schema):
             text = self._content.write(self._take(value), levels, unknown)
             plain = flagged_plain_of(bytes_of(text))
             back = self.read(plain, ReadContext(has_flags=True))
-            again = self._content.write(self._take(back), levels, unknown)
+            again = self._content.write(self._take(back), levels, {})
         except Mismatch:
             raise
         except Exception as error:  # noqa: BLE001 - the class may raise anything
@@ -94,6 +96,8 @@ class Converted(Schema):
             raise self.mismatch(value)
         if again != text or _differ(back, value):
             raise Mismatch(f"this {self.name} would load as another value")
+        if type(unknown) is WithParts and is_mutable(self.types[0]):
+            unknown.parts.append(value)
         return text
 
     def read(self, plain: Any, context: ReadContext) -> Any:
