@@ -58,7 +58,7 @@ def application():
     lifespan = web.lifespan("web", nodes=[os.environ["HUB"]], cookie=COOKIE)
     app = FastAPI(lifespan=lifespan)
     the_talk = Annotated[ActorRef[Talk], Depends(web.entity(Talk))]
-    text_of = messages.shared(lambda update: messages.json_of(update).decode())
+    text_of = messages.shared(lambda *given: messages.json_of(*given).decode())
 
     @app.get("/EventStream/{key}")
     async def ours(talk: the_talk):
@@ -71,7 +71,7 @@ def application():
         async def events():
             async with talk.subscribe(Talk.events) as updates:
                 async for update in updates:
-                    yield {"id": update.id, "data": text_of(update)}
+                    yield {"id": update.id, "data": text_of(update, Talk.events)}
 
         return EventSourceResponse(events(), send_timeout=messages.WRITE_TIMEOUT)
 

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from numpy.typing import ArrayLike, NDArray
 
-from clusterkit import Config, Entity, GenServer, aio, call, stream
+from clusterkit import Config, Entity, GenServer, aio, call, feed, stream
 from clusterkit.actors.display.values import shown
 from clusterkit.aio.web.messages import json_of
 from clusterkit.annotations.forms import fits
@@ -125,7 +125,7 @@ def test_an_array_fits_a_field_whatever_its_shape():
 def test_the_command_line_and_browsers_get_lists(value, plain):
     assert json.dumps(json_value(value)) == json.dumps(plain)
     update = SimpleNamespace(value=value, id="1", is_snapshot=False)
-    assert json.loads(json_of(update))["value"] == plain
+    assert json.loads(json_of(update, feed(lambda _: value)))["value"] == plain
 
 
 def test_show_gives_dtype_and_shape():
