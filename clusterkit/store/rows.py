@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
+from inspect import isawaitable
 from math import inf
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 from weakref import WeakValueDictionary
 
 import trio
@@ -33,13 +34,16 @@ from clusterkit.store.engine import OneStatement
 from clusterkit.store.load_query import read_snapshots
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from clusterkit.store.compare_and_set import AfterSaves, Versioned
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
 
 R = TypeVar("R")
+
+Changed: TypeAlias = tuple[bytes | None, R]
+"""The new data of a row, and the result of the update."""
 
 MAX_KIND: Final = 255
 """Most bytes of a kind in the store."""
@@ -196,7 +200,7 @@ class RowUpdates:
         self,
         kind: str,
         key: str,
-        change: Callable[[bytes | None], tuple[bytes | None, R]],
+        change: Callable[[bytes | None], Changed[R] | Awaitable[Changed[R]]],
         also: Callable[[Transaction], object] | None = None,
     ) -> R:
         """Save what `change` makes of a row's data, at most once; return its result.
@@ -225,13 +229,14 @@ class RowUpdates:
         self,
         kind: str,
         key: str,
-        change: Callable[[bytes | None], tuple[bytes | None, R]],
+        change: Callable[[bytes | None], Changed[R] | Awaitable[Changed[R]]],
         also: Callable[[Transaction], object] | None,
     ) -> R:
         backoff = Backoff(0.001, 0.01, inf, 0.01)
         while True:
             version, old = await self._rows.load(kind, key)
-            new, result = change(old)
+            changed = change(old)
+            new, result = await changed if isawaitable(changed) else changed
             try:
                 await self._rows.save(kind, key, version, new, also)
             except Stale:

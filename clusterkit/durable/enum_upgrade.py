@@ -1,0 +1,95 @@
+"""Refuses a host's first start on an earlier release's store, if the text of an enum changes.
+
+Up to 0.11.0, a handler got the plain value of a `(str, Enum)`. Now it gets the member, which
+prints as `Plan.PRO` instead of `pro`. A program may have made keys or the names of steps of
+that text, and nothing in the store shows whether it has.
+"""
+
+from __future__ import annotations
+
+from itertools import filterfalse
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.actors.entity import Entity
+from clusterkit.actors.feeds import feeds_of
+from clusterkit.actors.server import GenServer
+from clusterkit.annotations.evaluation import annotations_in, hints_of
+from clusterkit.annotations.search import types_in
+from clusterkit.errors import Rejected, StoreError
+from clusterkit.errors.cluster_error import hierarchy
+from clusterkit.wire.values.annotated_classes import is_ours
+from clusterkit.wire.values.members import prints_otherwise
+from clusterkit.wire.values.registration import is_registered, known_classes
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from clusterkit.store.engine import Transaction
+
+MEMBERS: Final = "=members"
+"""The entry of a kind's field history that records the upgrade. It lists no fields, so a host
+of 0.11.0 drops it as that of a removed class."""
+
+_STATES: Final = """
+select substr(value, 1, 11) from ck_state where kind = :kind order by key limit 100"""
+_HISTORIES: Final = (
+    "select key, value from ck_state where kind = '_fields' and key > ''"
+)
+_HOSTS: Final = "select key from ck_state where kind = '_host'"
+
+
+def is_upgrade(kinds: Collection[str], host: str, transaction: Transaction) -> bool:
+    """Return whether an earlier release was the last to host one of these durable kinds.
+
+    Args:
+        kinds: The names of the kinds.
+        host: The name of this node.
+        transaction: Runs the statements.
+    """
+    # The histories come last, since a host of this release writes its entry before all else.
+    used = {kind for kind in kinds if _has_durable_rows(kind, transaction)}
+    hosts = {key.partition(" ")[0] for (key,) in transaction.execute(_HOSTS)}
+    histories: dict[str, bytes] = dict(transaction.execute(_HISTORIES))
+    upgraded = {k for k, h in histories.items() if f'"{MEMBERS}"'.encode() in h}
+    # A kind of jobs may have left no row, but the roster keeps one for ever.
+    # After an outage at its start, this host may have made that row itself.
+    if hosts and host not in hosts and not upgraded:
+        return True
+    return any(k in used or k in histories for k in kinds if k not in upgraded)
+
+
+def _has_durable_rows(kind: str, transaction: Transaction) -> bool:
+    """Return whether a kind has states or only tombstones, and not just values of `dump`."""
+    starts = {start for (start,) in transaction.execute(_STATES, kind=kind)}
+    return b'{"version":' in starts or starts == {None}
+
+
+def refuse_new_texts() -> None:
+    """Raise `StoreError` if an annotation now gives members that print unlike their values.
+
+    The fields of models had members already.
+    """
+    found = {c for c in types_in(_hints(), in_models=False) if prints_otherwise(c)}
+    if names := ", ".join(sorted(f"{c.__module__}.{c.__qualname__}" for c in found)):
+        raise StoreError(
+            f"this program got plain values for {names} from an earlier release of "
+            "clusterkit. It would now get members, which print differently, so keys and "
+            "the names of steps could change; decorate each such enum with "
+            "@register(plain=True) for this upgrade"
+        )
+
+
+def _hints() -> list[Any]:
+    """Return the annotations of all imported actors and rejections, since any may make a key."""
+    hints: list[Any] = [*filter(is_registered, known_classes().values())]
+    base: Any = GenServer
+    for actor in filterfalse(is_ours, hierarchy(base)):
+        for method in *actor._clusterkit_handlers.values(), *feeds_of(actor).values():  # noqa: SLF001
+            hints += annotations_in(method.function)
+        for task in actor._clusterkit_tasks.values():  # noqa: SLF001
+            # The last annotation is that of the result, which was a member already.
+            hints += annotations_in(task.function)[:-1] if task.durable else []
+        hints += annotations_in(actor.load) if issubclass(actor, Entity) else []
+    for error in filterfalse(is_ours, hierarchy(Rejected)):
+        hints += [*hints_of(error).values(), *annotations_in(error.__init__)]
+    return hints
