@@ -12,7 +12,7 @@ import pytest
 
 import clusterkit
 from clusterkit.errors import NodeDown, NotAllReached, Rejected, RemoteFault
-from clusterkit.runtime import faults
+from clusterkit.runtime import rejections
 
 
 def pickled(protocol):
@@ -158,7 +158,7 @@ def test_a_note_on_a_copy_leaves_the_original_alone():
 @EACH_WAY
 def test_a_rejection_of_a_script_that_was_imported_twice_survives(way):
     twin = type("Overdrawn", (Rejected,), {"__module__": "__main__"})
-    error = faults._joint((Overdrawn, twin))("ann", missing=5)
+    error = rejections._joint((Overdrawn, twin))("ann", missing=5)
     made = way(error)
     assert isinstance(made, Overdrawn)
     assert seen(made)[1:] == seen(error)[1:]

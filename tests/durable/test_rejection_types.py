@@ -1,0 +1,183 @@
+"""A rejection keeps its class and the types of its annotated attributes, on each way."""
+
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, StrEnum
+from uuid import uuid4
+
+import pytest
+import trio
+from pydantic import SecretStr
+
+from clusterkit import DurableEntity, GenServer, Rejected, TaskRun, call, register, saga
+from clusterkit.runtime.faults import fault_forms, from_fault
+from clusterkit.runtime.rejections import ORIGIN, TYPED
+from clusterkit.wire import messages as m
+from clusterkit.wire.codec import Codec
+from tests.marks import few_seeds
+
+Why = Enum("Why", "FUNDS STOLEN")
+Tier = StrEnum("Tier", "FREE PRO")
+Legacy = register(StrEnum("Legacy", "OLD"), plain=True)
+
+
+@dataclass
+class Shortfall:
+    cents: int
+
+
+class Refusal(Rejected):
+    def __init__(self, why: Why) -> None:
+        super().__init__("no")
+        self.why = why
+
+
+class Shop:
+    class Declined(Refusal):
+        pass
+
+
+class Bank:
+    class Declined(Refusal):
+        tiers: "list[Tier]"
+
+        def __init__(self, why, lacking: Shortfall | None) -> None:
+            super().__init__(why)
+            self.lacking, self.tiers = lacking, [Tier.PRO]
+
+
+def declined():
+    return Bank.Declined(Why.FUNDS, Shortfall(5))
+
+
+def is_whole(error):
+    values = type(error), error.why, error.lacking, type(error.tiers[0])
+    return values == (Bank.Declined, Why.FUNDS, Shortfall(5), Tier)
+
+
+caught = []
+
+
+class Teller(GenServer):
+    @call
+    def charge(self) -> None:
+        raise declined()
+
+
+class Card(DurableEntity[int], kind="card"):
+    @call
+    async def charge(self) -> None:
+        raise declined()
+
+    @call
+    def resume(self) -> None:
+        self.state = 1
+
+    @saga(public=True)
+    async def pay(self, run: TaskRun) -> None:
+        try:
+            await run.step("charge", self.charge)
+        except Bank.Declined as error:
+            caught.append(is_whole(error))
+            await run.until("resumed", lambda: self.state > 0)
+            raise
+
+
+async def assert_declined(awaitable):
+    with pytest.raises(Rejected) as raised:
+        await awaitable
+    assert is_whole(raised.value)
+
+
+@few_seeds
+async def test_in_calls_in_repeated_calls_and_in_stored_steps(sim, caplog):
+    caught.clear()
+    a = await sim.start("a", entities=[Card], actors={"teller": Teller}, store="db")
+    b = await sim.start("b", seeds=[a.address])
+    await sim.converged()
+    for node in a, b:
+        await assert_declined(node.ref(Teller, "teller", at="a").call(Teller.charge))
+        await assert_declined(node.entity(Card, "1").idempotent("k").call(Card.charge))
+    await a.entity(Card, "1").post(Card.pay)
+    while not caught:
+        await trio.sleep(1)
+    await sim.stop("a")
+    card = (await sim.start("c", entities=[Card], store="db")).entity(Card, "1")
+    await assert_declined(card.idempotent("k").call(Card.charge))
+    await card.call(Card.resume)
+    await assert_declined(card.result(Card.pay))
+    assert caught[1:]  # a replay has read the stored step
+    assert all(caught)
+    assert "rejection_changed" not in caplog.text
+
+
+def form_of(error):
+    """Return the code, the details and the attributes that are sent for an error."""
+    codec = Codec(2**20)
+    for form in fault_forms(error, codec.encode):
+        try:
+            data = codec.encode([m.FAULT, 0, *form])
+        except Exception:
+            continue
+        return codec.decode(b"\x91" + data)[0][2:]
+    raise AssertionError
+
+
+def arrived(code, details, *beside):
+    return from_fault(code, details, {}, beside)
+
+
+@pytest.mark.parametrize("has_code", [False, True], ids=["name", "code"])
+def test_of_two_namesakes_only_the_raised_class_catches(has_code):
+    name = f"rejection_{uuid4().hex}"  # the classes of an earlier run stay known
+    body = {"code": name} if has_code else {}
+    first, second = (type(name, (Rejected,), {"__module__": n, **body}) for n in "ab")
+    for cls in first, second:
+        assert type(arrived(*form_of(cls()))) is cls
+    code, details, attributes = form_of(second())
+    for origin in None, f"moved:{name}", "a:Renamed", 7:  # 0.11.0 sends none
+        assert type(arrived(code, details, attributes | {ORIGIN: origin})) is first
+
+
+class Mixed(Rejected):
+    lines: Sequence[float]
+    token: SecretStr
+    legacy: Legacy
+    wrong: int
+    unknown: "Missing"  # noqa: F821
+
+
+def test_what_an_annotation_must_not_change():
+    error = Mixed()
+    vars(error).update(lines=(1, 2), token=SecretStr("sesame"), legacy=Legacy.OLD)
+    vars(error).update(wrong=Why.FUNDS, unknown=Why.FUNDS, bare=Why.FUNDS)
+    form = form_of(error)
+    assert TYPED not in form[2]
+    assert "sesame" not in repr(form)
+    copy = arrived(*form)
+    assert (copy.lines, type(copy.legacy)) == ((1, 2), str)
+    assert {copy.wrong, copy.unknown, copy.bare} == {"Why.FUNDS"}
+
+
+@pytest.mark.parametrize("typed", [1, {"why": 1}, {"why": b"{"}, {"why": b'"LOST"'}])
+def test_an_attribute_that_does_not_fit_arrives_as_text(typed):
+    code, details, attributes = form_of(declined())
+    assert arrived(code, details, attributes | {TYPED: typed}).why == "Why.FUNDS"
+
+
+READER = """
+from clusterkit import Rejected
+from clusterkit.runtime.faults import from_fault
+class Declined(Rejected): pass
+code, details, attributes = {form!r}
+error = from_fault(code, details, {{}}, [attributes])
+assert type(error) is Declined
+assert (error.why, error.tiers, error.__module__) == ("Why.FUNDS", ["pro"], "__main__")
+"""
+
+
+def test_the_previous_release_reads_what_it_always_did(previous_release):
+    script = READER.format(form=form_of(declined()))
+    subprocess.run([sys.executable, "-c", script], cwd=previous_release, check=True)
