@@ -246,7 +246,7 @@ async def test_a_counter_moves_with_its_key_without_a_store(sim):
 async def test_a_load_that_keeps_the_plain_value_is_an_error_and_loses_nothing(
     sim, caplog
 ):
-    cls = tally(Counter, lambda value: value)
+    cls = tally(lambda: defaultdict(int), lambda value: value)
     a = await host(sim, cls)
     assert await cart(a).call(cls.add, "x") == 1
     assert errors(caplog) == ["load_changes_type"]
@@ -258,7 +258,10 @@ async def test_a_load_that_keeps_the_plain_value_is_an_error_and_loses_nothing(
 @pytest.mark.parametrize(
     ("cls", "cause"),
     [
-        (tally(Counter, lambda value: value.most_common()), "most_common"),
+        (
+            tally(lambda: defaultdict(int), lambda v: v.default_factory),
+            "default_factory",
+        ),
         (tally(lambda: {"o": object()}, dict), "object"),
     ],
 )
