@@ -1,6 +1,7 @@
 """A saga whose finished work has moved to another step is stuck, in any process."""
 
 import random
+from enum import IntEnum, StrEnum
 from functools import partial
 from itertools import permutations
 
@@ -102,6 +103,18 @@ async def test_an_index_among_the_arguments_hides_no_move(sim, form):
     await payroll.go_on_with(second)
     assert len(payroll.calls) == len({*payroll.calls})
     assert bool(payroll.ends) == ({*first[:limit]} == {*second[:limit]})
+
+
+@Promise("bug-makes-saga-stuck")
+@pytest.mark.parametrize("form", ["step", "partial", "index"])
+@pytest.mark.parametrize("base", [StrEnum, IntEnum])
+@once
+async def test_members_of_an_enum_hide_no_move(sim, base, form):
+    first, second = base("Payee", "ANN BOB", start=101)
+    payroll = Payroll(form, "trio", [first, second], 1)
+    await payroll.start(sim)
+    await payroll.go_on_with([second, first])
+    assert (payroll.calls, payroll.ends) == ([first], [])
 
 
 @once

@@ -11,10 +11,12 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor
+from enum import Enum
 from pathlib import Path
 
 import django
 from django.db import DatabaseError, connection, transaction
+from django.db.models import TextChoices
 from django.utils import timezone, translation
 
 from clusterkit import Rejected, RetryAfter
@@ -127,6 +129,15 @@ def misbehave(how):
     if how in errors:
         raise errors[how]
     return object()
+
+
+Size = TextChoices("Size", "SMALL")
+Plan = Enum("Plan", {"PRO": "pro"}, type=str)
+
+
+@task(takes_context=True)
+def choose(context, size: Size, plan: Plan, text: str, *, more: list[Size]):
+    return [size is more[0] is Size.SMALL, type(text).__name__, f"{size} {plan}"]
 
 
 @task
