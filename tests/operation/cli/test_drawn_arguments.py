@@ -1,7 +1,6 @@
 """A handler gets the same values and types from the prompt as from Python."""
 
 import json
-from collections import deque
 from datetime import UTC, datetime
 from itertools import product
 from typing import Any
@@ -72,7 +71,7 @@ def judged(pair, annotation, value, ways=EACH_WAY):
             else:
                 got = seen.pop()
                 if not isinstance(due, Failed):
-                    excuses |= TypedComparison().of(due, got)
+                    excuses |= TypedComparison(is_annotated=True).of(due, got)
     return excuses
 
 
@@ -102,7 +101,7 @@ def test_each_listed_difference_has_an_argument_that_needs_it(pair):
         Typed.FLOAT: (float, kinds.WHOLE),
         Typed.ANY: (Any, kinds.Unnamed()),
         Typed.UNION: (UUID | str, kinds.EITHER),
-        Typed.CONTAINER: (deque[int], deque([1])),
+        Typed.CONTAINER: (OWN[list], OWN[list]([1])),
         Typed.SKIPPED_TIME: (datetime, kinds.SKIPPED),
         Typed.ZONE_IN_MODEL: model_of(a=(datetime, datetime(2026, 7, 1, tzinfo=UTC))),
         Typed.UNSENDABLE: (int, 2**64),

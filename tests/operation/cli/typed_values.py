@@ -2,7 +2,7 @@
 
 import json
 from base64 import b64encode
-from collections import Counter, OrderedDict, defaultdict, deque
+from collections import defaultdict, deque
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from enum import Enum
 from math import isfinite
@@ -28,7 +28,9 @@ class Typed(Enum):
     FLOAT = "an integer for a float becomes a float"
     ANY = "under Any, a value stays JSON"
     UNION = "in a union, the type that JSON has goes first"
-    CONTAINER = "a deque or a subclass of a container becomes a list, dict or set"
+    CONTAINER = (
+        "a defaultdict or an own subclass of a container becomes a list, dict or set"
+    )
     SKIPPED_TIME = (
         "a time that the clocks skip becomes the same moment after the change"
     )
@@ -39,8 +41,8 @@ class Typed(Enum):
 
 
 PLAIN = {
-    **dict.fromkeys([deque, OWN[list], OWN[tuple]], list),
-    **dict.fromkeys([OrderedDict, Counter, defaultdict, OWN[dict]], dict),
+    **dict.fromkeys([OWN[list], OWN[tuple]], list),
+    **dict.fromkeys([defaultdict, OWN[dict]], dict),
     OWN[set]: set,
 }
 
@@ -105,14 +107,14 @@ def _has_other_form(part):
 class TypedComparison(Comparison):
     """Compares what a handler gets from Python with what it gets from the prompt."""
 
-    def of_member(self, sent, seen, model):
+    def of_member(self, sent, seen):
         if seen is not sent:
             raise Unlisted(sent, seen)
         return set()
 
-    def of_other_type(self, sent, seen, model):
+    def of_other_type(self, sent, seen):
         if PLAIN.get(type(sent)) is type(seen):
-            return {Typed.CONTAINER} | self.of(type(seen)(sent), seen, model)
+            return {Typed.CONTAINER} | self.of(type(seen)(sent), seen)
         for excuse, value, due in [
             (Typed.FLOAT, WHOLE, float(WHOLE)),
             (Typed.UNION, EITHER, str(EITHER)),

@@ -1,6 +1,6 @@
 """Searches drawn pairs of releases for harmful changes that `entity check` passes.
 
-    python -m tests.durable.changes.drawn.law FIRST COUNT [--tuples] [--alarms]
+    python -m tests.durable.changes.drawn.law FIRST COUNT [--tuples] [--generics] [--alarms]
 
 The law holds only for the changes that are drawn here: if the check passes a pair, its deploy
 does no harm. The manual gives no such guarantee, because real code changes in many more ways.
@@ -18,7 +18,7 @@ import sys
 from collections import Counter
 
 from tests.core.casts.world import say
-from tests.durable.changes.drawn.pairs import STYLES, TUPLES, draw_pair
+from tests.durable.changes.drawn.pairs import STYLES, TUPLES, draw_pair, with_generics
 from tests.durable.changes.drawn.world import (
     HEAD,
     HOSTS,
@@ -56,11 +56,15 @@ def main():
     parser.add_argument(
         "--tuples", action="store_true", help="draw named tuples and attrs classes"
     )
+    parser.add_argument(
+        "--generics", action="store_true", help="write generic aliases and classes"
+    )
     given, counts = parser.parse_args(), Counter()
     if given.count > 1:
         logging.disable(logging.CRITICAL)
     for seed in range(given.first, given.first + given.count):
         pair = draw_pair(seed, TUPLES if given.tuples else STYLES)
+        pair = with_generics(pair) if given.generics else pair
         if given.count == 1:
             say(
                 "\n".join(

@@ -328,3 +328,25 @@ def draw_pair(seed, styles=STYLES):
     if {"state", "log"} & {*uses} and rng.random() < 0.45:
         new = replace(new, earlier=(old.shape,), migrates_enums=rng.random() < 0.7)
     return Pair(seed, old, new, tuple(names))
+
+
+def with_generics(pair):
+    """Return a pair whose annotations say the same through generic aliases and classes."""
+    # The same member in both releases, as long as it exists.
+    records = (one for one in pair.old.shape.walk() if isinstance(one, Record))
+    variables = {one.members[0].id for one in records}
+
+    def generic(shape):
+        if isinstance(shape, Many):
+            return Many(shape.id, generic(shape.of), is_generic=True)
+        if isinstance(shape, Either):
+            return Either(tuple(map(generic, shape.options)))
+        if not isinstance(shape, Record) or shape.style == "struct":
+            return shape
+        members = tuple(replace(m, shape=generic(m.shape)) for m in shape.members)
+        ids = [m.id for m in members if m.id in variables]
+        variable = ids[0] if ids and shape.style in ("dataclass", "typed") else ""
+        return replace(shape, members=members, variable=variable)
+
+    old, new = (replace(one, shape=generic(one.shape)) for one in (pair.old, pair.new))
+    return replace(pair, old=old, new=new)

@@ -163,10 +163,13 @@ class Many(Shape):
 
     id: str
     of: Shape
+    is_generic: bool = False
 
     parts = property(lambda self: [self.of])
 
     def __str__(self):
+        if self.is_generic:
+            return f"{'Batch' if self.id == 'list' else 'ByName'}[{self.of}]"
         return f"list[{self.of}]" if self.id == "list" else f"dict[str, {self.of}]"
 
     def draw(self, rng, other):
@@ -270,18 +273,23 @@ class Member:
 
 @dataclass(frozen=True)
 class Record(Shape):
-    """A class with fields, or the parameters of a function. A tag tells it apart in a union."""
+    """A class with fields, or the parameters of a function. A tag tells it apart in a union.
+
+    The type of the member whose id is `variable` is an argument of the generic class.
+    """
 
     id: str
     name: str
     style: str
     members: tuple
     has_tag: bool = False
+    variable: str = ""
 
     parts = property(lambda self: [one.shape for one in self.members])
 
     def __str__(self):
-        return self.name
+        given = (f"[{one.shape}]" for one in self.members if one.id == self.variable)
+        return self.name + "".join(given)
 
     def definition(self):
         head = {
@@ -296,6 +304,8 @@ class Record(Shape):
         }.get(self.style)
         if head is None:
             return ""
+        if self.variable:
+            head = head.replace("):", ", Generic[T]):").replace("}:", "}(Generic[T]):")
         lines = [f"tag: Literal[{self.id!r}] = {self.id!r}"] * self.has_tag
         lines += [
             "touched: " + ("NotRequired[int]" if self.style == "typed" else "int = 0")
@@ -314,8 +324,9 @@ class Record(Shape):
         return "\n    ".join([head.format(self.name), *lines]) + "\n"
 
     def _declaration(self, one):
+        shape = "T" if one.id == self.variable else one.shape
         if self.style == "typed":
-            shape = f"NotRequired[{one.shape}]" if one.default else one.shape
+            shape = f"NotRequired[{shape}]" if one.default else shape
             return f"{one.name}: {shape}"
         if self.style in ("tuple", "attrs"):
             form = " = {}" if self.style == "tuple" else " = attrs.Factory(lambda: {})"
@@ -329,7 +340,7 @@ class Record(Shape):
         maker = {"dataclass": "field", "struct": "msgspec.field"}.get(
             self.style, "Field"
         )
-        return f"{one.name}: {one.shape} = {maker}({', '.join(options)})"
+        return f"{one.name}: {shape} = {maker}({', '.join(options)})"
 
     def parameters(self):
         defaults = (

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.durable.changes.drawn.law import judge
-from tests.durable.changes.drawn.pairs import STYLES, TUPLES, draw_pair
+from tests.durable.changes.drawn.pairs import STYLES, TUPLES, draw_pair, with_generics
 from tests.durable.changes.drawn.world import HOSTS, SEPARATE, play
 from tests.marks import FULL, schedule_seeds
 
@@ -45,6 +45,14 @@ def test_a_class_that_changes_its_form_in_messages(seed):
 @pytest.mark.parametrize("number", range(PAIRS // 2))
 def test_a_drawn_change_of_named_tuples_and_attrs_classes(number, sim_seed):
     check(schedule_seeds(sim_seed, PAIRS // 2)[number], TUPLES)
+
+
+@pytest.mark.parametrize("number", range(PAIRS // 2))
+def test_a_drawn_change_inside_generic_types(number, sim_seed):
+    seed = schedule_seeds(sim_seed, PAIRS // 2)[number]
+    _, breaches = judge(with_generics(draw_pair(seed)))
+    command = f"python -m tests.durable.changes.drawn.law {seed} 1 --generics"
+    assert not breaches, command
 
 
 def test_a_deploy_against_the_advice_fails():

@@ -34,12 +34,16 @@ HEAD = """
 from copy import deepcopy
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum, StrEnum, auto
-from typing import Annotated, Literal, NamedTuple, NewType, NotRequired, Union
+from typing import Annotated, Generic, Literal, NamedTuple, NewType, NotRequired, TypeVar, Union
 import attrs
 import msgspec
 from pydantic import BaseModel, Field, field_validator
 from typing_extensions import TypeAliasType, TypedDict
 from clusterkit import DurableEntity, Log, Rejected, TaskRun, Undo, call, now, register, saga
+
+T = TypeVar("T")
+Batch = TypeAliasType("Batch", list[T], type_params=(T,))
+ByName = TypeAliasType("ByName", dict[str, T], type_params=(T,))
 
 def by_msgspec(cls):
     decode = lambda data: msgspec.convert(data, cls)
