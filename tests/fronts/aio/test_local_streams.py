@@ -1,4 +1,4 @@
-"""A stream within one node is copied only for a reader outside an actor, and only at the read."""
+"""Within one node, only a reader outside an actor needs messages that the codec can copy."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -20,9 +20,11 @@ class Export(aio.GenServer):
 
 class Reader(aio.GenServer):
     @call
-    async def gets_the_objects(self) -> bool:
+    async def finds_shared(self) -> list[bool]:
         async with self.node.ref(Export, "export").stream(Export.rows) as rows:
-            return [id(row) async for row in rows] == [*map(id, ROWS)]
+            got = await rows.collect()
+        assert got == [*ROWS]
+        return [row is sent for row, sent in zip(got, ROWS, strict=True)]
 
 
 def on_a_node(test):
@@ -34,9 +36,10 @@ def on_a_node(test):
     asyncio.run(main())
 
 
-def test_an_actor_gets_the_objects_themselves():
+def test_an_actor_shares_only_what_is_no_data():
     async def check(node):
-        assert await node.ref(Reader, "reader").call(Reader.gets_the_objects)
+        shared = await node.ref(Reader, "reader").call(Reader.finds_shared)
+        assert shared == [False, True, False]
 
     on_a_node(check)
 

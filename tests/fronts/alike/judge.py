@@ -3,7 +3,7 @@
 It looks only at the two values, and imports nothing of the codec.
 """
 
-from collections import OrderedDict, deque
+from collections import deque
 from dataclasses import fields, is_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -15,35 +15,26 @@ import attrs
 from pydantic import BaseModel
 
 from clusterkit.errors import (
-    BadArguments,
-    DecodeError,
     EncodeError,
     MessageTooLarge,
     RemoteFault,
 )
-from tests.fronts.alike.kinds import BASES, LARGE, OWN, REGISTERED, Signed, Unnamed
-from tests.fronts.alike.pairs import DROPPED, Failed
+from tests.fronts.alike.kinds import BASES, LARGE, OWN, REGISTERED, Unnamed
+from tests.fronts.alike.pairs import Failed
 
 
 class Row(Enum):
-    """The rows of the table. A row of a member that stays one excuses no difference."""
+    """The rows of the table."""
 
-    SHARED = "the receiver of the object itself sees a later change"
-    SHARED_REJECTION = "on each front, a local actor's rejection has the object itself"
     UNSENDABLE = "a defaultdict, an unnamed class or an object as a key is refused"
     TOO_LARGE = "a value over max_message is refused"
     BASE_CLASS = "a subclass of str, int, UUID, Decimal or a date arrives as its base"
     BYTEARRAY = "a bytearray arrives as bytes"
-    MEMBER = "a registered enum, or an annotated Enum or Flag, arrives as a member"
-    PLAIN_ENUM = "any other enum of texts or numbers arrives as its value"
-    MEMBER_IN_MODEL = "in a field of a model, such an enum arrives as a member"
-    CHANGING_VALIDATOR = "but not if a validator changes a value at each run"
-    DEEP_IN_MODEL = (
-        "and perhaps not as a key, inside another class, or beside a bytearray"
+    PLAIN_ENUM = (
+        "without an annotation, an enum of texts or numbers arrives as its value"
     )
     OUT_OF_RANGE = "an integer over 64 bits, or text with a surrogate, is refused"
     OTHER_SUBCLASS = "a subclass of another built-in type is refused"
-    SUBCLASS_IN_MODEL = "a model that declares a subclass refuses the base class"
     FIXED_OFFSET = "a zone that is no ZoneInfo arrives as an offset without a name"
     FOLD = "a time loses a fold that does not change its offset"
     TEXT_IN_REJECTION = (
@@ -118,21 +109,26 @@ def refusals(value):
             yield Row.OUT_OF_RANGE, EncodeError
         if cls is str and part == LARGE:
             yield Row.TOO_LARGE, MessageTooLarge
-        if isinstance(part, BaseModel) and WITH_BASE.keys() & types_in(part):
-            yield Row.SUBCLASS_IN_MODEL, BadArguments
 
 
-def types_in(value):
-    return {*map(type, everything_in(value))}
+def is_exact(api, caller, place, role):
+    """Return whether a value gets the table's local copy, and so passes no codec."""
+    return place == "near" and (
+        caller == "actor" or api == "trio" or role == "rejection"
+    )
 
 
-def row_without_copy(api, caller, place, role):
-    """Return the row by which the object itself arrives; None if a copy does."""
-    if place == "far":
-        return None
-    if caller == "actor" or api == "trio":
-        return Row.SHARED
-    return Row.SHARED_REJECTION if role == "rejection" else None
+def check_exact(sent, seen):
+    """Raise `Unlisted` unless a copy has the same types and values, and nothing in common."""
+    if type(sent) is not type(seen) or (sent is seen and type(sent).__hash__ is None):
+        raise Unlisted(sent, seen)
+    ours, theirs = parts_of(sent), parts_of(seen)
+    if isinstance(sent, SETS):
+        ours, theirs = sorted(ours, key=repr), sorted(theirs, key=repr)
+    if ours is None and repr(sent) != repr(seen):
+        raise Unlisted(sent, seen)
+    for pair in zip(ours or (), theirs or (), strict=True):
+        check_exact(*pair)
 
 
 def rows_for(sent, seen, role):
@@ -144,17 +140,13 @@ def rows_for(sent, seen, role):
         return rows
     if role == "rejection" and _has_become_text(sent, seen):
         return {Row.TEXT_IN_REJECTION}
-    return Comparison().of(sent, seen)
+    return Comparison(is_annotated=role != "rejection").of(sent, seen)
 
 
 def _is(error, cls, role):
     """Whether an error is the one that a sender in this role gets for a refusal."""
-    if cls is BadArguments and type(error) is DecodeError:  # the caller makes the copy
-        return True
     if role == "result" and type(error) is RemoteFault:
-        return error.type == ("Undecodable" if cls is BadArguments else cls.__name__)
-    if role == "cast" and cls is BadArguments:
-        return error == DROPPED
+        return error.type == cls.__name__
     return type(error) is cls
 
 
@@ -168,51 +160,35 @@ def _has_become_text(sent, seen):
     return seen[:100] == str(sent).encode(errors="backslashreplace").decode()[:100]
 
 
-def _may_lose_members(model):
-    def is_obstacle(part):
-        if type(part) is dict:
-            return any(map(is_plain_enum, part))
-        is_record = fields_of(part) is not None and not isinstance(part, BaseModel)
-        return is_record or type(part) in {deque, OrderedDict, bytearray}
-
-    return any(map(is_obstacle, everything_in(model)))
-
-
 class Comparison:
     """Compares the values and the types of two objects at each depth."""
 
-    def of(self, sent, seen, model=None):
-        """Return the rows that apply; `model` is the innermost one around `sent`."""
+    def __init__(self, *, is_annotated):
+        self.is_annotated = is_annotated
+
+    def of(self, sent, seen):
+        """Return the rows that apply."""
         if isinstance(sent, Enum):
-            return self.of_member(sent, seen, model)
+            return self.of_member(sent, seen)
         if type(sent) is not type(seen):
-            return self.of_other_type(sent, seen, model)
+            return self.of_other_type(sent, seen)
         if parts_of(sent) is not None:
-            return self.of_parts(sent, seen, model)
-        if repr(sent) == repr(
-            seen
-        ):  # unlike `==`, it tells 1.0 from 1.00, and takes NaN
+            return self.of_parts(sent, seen)
+        # Unlike `==`, this tells 1.0 from 1.00, and takes NaN.
+        if repr(sent) == repr(seen):
             return set()
         if isinstance(sent, datetime | time):
             return self.of_times(sent, seen)
         raise Unlisted(sent, seen)
 
-    def of_member(self, sent, seen, model):
-        if not is_plain_enum(sent):
-            row, due = Row.MEMBER, sent
-        elif model is None:
-            row, due = Row.PLAIN_ENUM, sent.value
-        elif type(model) is Signed:
-            row, due = Row.CHANGING_VALIDATOR, sent.value
-        elif not isinstance(seen, Enum) and _may_lose_members(model):
-            row, due = Row.DEEP_IN_MODEL, sent.value
-        else:
-            row, due = Row.MEMBER_IN_MODEL, sent
+    def of_member(self, sent, seen):
+        is_plain = is_plain_enum(sent) and not self.is_annotated
+        due = sent.value if is_plain else sent
         if type(seen) is not type(due) or seen != due:
             raise Unlisted(sent, seen)
-        return {row}
+        return {Row.PLAIN_ENUM} if is_plain else set()
 
-    def of_other_type(self, sent, seen, model):
+    def of_other_type(self, sent, seen):
         if type(sent) is bytearray:
             return {Row.BYTEARRAY} | self.of(bytes(sent), seen)
         is_base = WITH_BASE.get(type(sent)) is type(seen)
@@ -220,21 +196,20 @@ class Comparison:
             return {Row.BASE_CLASS}
         raise Unlisted(sent, seen)
 
-    def of_parts(self, sent, seen, model):
+    def of_parts(self, sent, seen):
         ours, theirs = parts_of(sent), parts_of(seen)
         if len(ours) != len(theirs):
             raise Unlisted(sent, seen)
-        model = sent if isinstance(sent, BaseModel) else model
         if isinstance(sent, SETS):
-            rows = [self._of_item(item, seen, model) for item in ours]
+            rows = [self._of_item(item, seen) for item in ours]
         else:
-            rows = [self.of(*pair, model) for pair in zip(ours, theirs, strict=True)]
+            rows = [self.of(*pair) for pair in zip(ours, theirs, strict=True)]
         return set().union(*rows)
 
-    def _of_item(self, sent, candidates, model):
+    def _of_item(self, sent, candidates):
         for seen in candidates:
             try:
-                return self.of(sent, seen, model)
+                return self.of(sent, seen)
             except Unlisted:
                 continue
         raise Unlisted(sent, candidates)

@@ -149,15 +149,15 @@ async def test_caller_has_the_name_of_its_node():
             return self.caller.node
 
         @cast
-        async def by_cast(self, nodes):
-            nodes.append(self.caller.node)
+        async def by_cast(self, note):
+            note(self.caller.node)
 
     async with pair(actors={"who": Who}) as (a, b):
         assert await a.call("who@b", "serial") == "a"
         assert await a.call("who@b", "beside") == "a"
         assert await b.call("who", "serial") == "b"
         nodes = []
-        await b.cast("who", "by_cast", nodes)
+        await b.cast("who", "by_cast", nodes.append)
         await until(lambda: nodes == ["b"])
 
 

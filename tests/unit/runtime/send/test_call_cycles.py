@@ -41,7 +41,7 @@ class Relay(Relaying, GenServer):
 
     @call
     async def promise(self, route):
-        self.ref.cast_nowait(Relay.begin, route, "relay", [])
+        self.ref.cast_nowait(Relay.begin, route, "relay", repr)
         return later()
 
     @call
@@ -50,11 +50,11 @@ class Relay(Relaying, GenServer):
             nursery.start_soon(self.go, route)
 
     @cast
-    async def begin(self, route, event, errors):
+    async def begin(self, route, event, report):
         try:
             await self.go(route, event)
         except ClusterError as error:
-            errors.append(error)
+            report(error)
 
     @call
     async def hang(self):
@@ -72,7 +72,7 @@ ACTORS = dict.fromkeys("xyz", Relay)
 
 async def error_of_x(node, route, event):
     errors = []
-    await node.cast("x", "begin", route, event, errors)
+    await node.cast("x", "begin", route, event, errors.append)
     await trio.sleep(5.01)
     (error,) = errors
     assert type(error) is CallTimeout

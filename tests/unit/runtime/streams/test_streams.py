@@ -344,7 +344,7 @@ async def test_a_stream_error_in_an_exception_group_is_no_crash(place):
 async def test_a_message_that_cannot_be_sent_raises_only_at_the_sender(place):
     async with place() as nodes:
         if place is files_here:
-            pytest.skip("messages are passed by reference")
+            pytest.skip("local messages are not encoded")
         async with files_of(nodes).stream(Files.echo) as s:
             with pytest.raises(EncodeError, match="cannot send the message"):
                 await s.send([object()])
