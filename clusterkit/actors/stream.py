@@ -75,9 +75,8 @@ class Stream:
         send at once, each waits until the previous send has finished.
 
         Args:
-            message: `bytes`, `bytearray` and `memoryview` are sent as bytes. Within a
-                node other messages are passed by reference, so neither end may change
-                them.
+            message: `bytes`, `bytearray` and `memoryview` are sent as bytes. The other end
+                gets a copy of any other data, also within a node.
 
         Raises:
             StreamClosed: The handler has returned and receives no more.
@@ -146,7 +145,8 @@ class Stream:
 
         Args:
             limit: Maximum number of bytes to keep. Messages count with their encoded size;
-                a message from the same node counts as 64 bytes.
+                a message from the same node counts as a byte for each item of its containers,
+                and at least as 64 bytes.
 
         Returns:
             The bytes as one object, `b""` if nothing arrived. If messages arrived, a

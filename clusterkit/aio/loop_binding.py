@@ -58,7 +58,7 @@ class LoopBinding:
         return f"<LoopBinding {self.loop!r}>"
 
     def enter_actor(self) -> None:
-        """Mark the current context as an actor's, whose local messages are not copied."""
+        """Mark the current context as an actor's, whose local messages pass no codec."""
         in_actor.set(self.bridge.thread.runtime)
         if job_futures.get() is not None:
             job_futures.set(None)  # a job that has started it does not wait for it

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.server import GenServer
-from clusterkit.annotations.evaluation import annotations_in, hints_of
+from clusterkit.annotations.evaluation import annotations_in, type_of
 from clusterkit.annotations.search import types_in
 from clusterkit.errors import Rejected, StoreError
 from clusterkit.errors.cluster_error import hierarchy
+from clusterkit.introspection import annotations_of
 from clusterkit.wire.values.annotated_classes import is_ours
 from clusterkit.wire.values.members import prints_otherwise
 from clusterkit.wire.values.registration import is_registered, known_classes
@@ -89,7 +90,10 @@ def _hints() -> list[Any]:
         for task in actor._clusterkit_tasks.values():  # noqa: SLF001
             # The last annotation is that of the result, which was a member already.
             hints += annotations_in(task.function)[:-1] if task.durable else []
-        hints += annotations_in(actor.load) if issubclass(actor, Entity) else []
+        if issubclass(actor, Entity):
+            hints += [*annotations_in(actor.load), *annotations_in(actor.merge)]
     for error in filterfalse(is_ours, hierarchy(Rejected)):
-        hints += [*hints_of(error).values(), *annotations_in(error.__init__)]
+        for base in filterfalse(is_ours, error.__mro__):
+            hints += [type_of(each, base) for each in annotations_of(base).values()]
+        hints += annotations_in(error.__init__)
     return hints

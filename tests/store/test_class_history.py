@@ -11,7 +11,17 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import Config, Entity, aio, blocking, call, create_cluster, register
+from clusterkit import (
+    Config,
+    DurableEntity,
+    Entity,
+    aio,
+    blocking,
+    call,
+    create_cluster,
+    register,
+)
+from clusterkit.cli.entity.next_release import NextRelease
 from clusterkit.errors import DecodeError, RemoteFault, StoreDown, StoreFull
 from clusterkit.store.history_rows import CLASSES, read_history, update_history
 from clusterkit.testing import simulated
@@ -69,7 +79,21 @@ async def test_a_renamed_field_is_refused_until_a_rollback(sim, releases):
 async def test_a_row_outlives_a_removal_and_an_addition(sim, between):
     table = await deploy(sim, "note", *between, "gift")
     assert vars(await table.get("ann")) == {"id": 1, "gift": 0}
-    assert sorted(sets_in(sim)) == [["gift", "id"], ["id"], ["id", "note"]]
+    assert {*map(" ".join, sets_in(sim))} == {"gift id", "id", "id note"}
+
+
+@once
+async def test_a_field_that_was_added_later_is_protected(sim):
+    wallet("")
+    await sim.start("a", store=STORE)
+    await sim.stop("a")
+    table = await deploy(sim, "amount", "cents")
+    with pytest.raises(DecodeError, match=RENAME):
+        await table.get("ann")
+    wallet("")
+    await sim.start("script", store=STORE)
+    cls = wallet("cents")
+    assert await table.get("ann") == cls(1, 0)
 
 
 @once
@@ -230,6 +254,36 @@ async def test_an_entity_does_not_load_a_renamed_field(sim):
     wallet("")
     await sim.restart("script")
     assert (await swap("gift")).id == 1
+
+
+@once
+async def test_a_durable_entity_does_not_migrate_a_renamed_field(sim):
+    class Durable(DurableEntity[int], kind="account"):
+        @staticmethod
+        def migrate(old, version):
+            return old.cents
+
+        @call
+        def get(self) -> int:
+            return self.state
+
+    old = wallet("amount")
+    await (await sim.start("a", store=STORE)).store.save("account", "ann", 0, old(1, 5))
+    wallet("cents")
+    node = await sim.start("b", entities=[Durable], store=STORE)
+    with pytest.raises(RemoteFault, match=RENAME):
+        await node.entity(Durable, "ann").within(1).call(Durable.get)
+
+
+@once
+async def test_a_check_of_the_next_release_follows_the_history(sim):
+    await deploy(sim, "amount")
+    [(row,)] = sim.store(STORE).execute("select value from ck_state where key = 'ann'")
+    wallet("cents")
+    check = NextRelease("account", Account)
+    check.follow_classes(read_history(CLASSES, sim.store(STORE)))
+    with pytest.raises(DecodeError, match=RENAME):
+        check.load("ann", row)
 
 
 @on_asyncio

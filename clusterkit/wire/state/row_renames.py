@@ -6,6 +6,7 @@ rename. The store's history of classes decides; see `store/class_history.py`.
 
 from __future__ import annotations
 
+from itertools import dropwhile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.errors import DecodeError
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from clusterkit.wire.values.class_codecs import Conversion, Declared, Reader
 
 
-class Suspect(NamedTuple):
+class PossibleRename(NamedTuple):
     """A stored field that a class does not declare, and a declared one that is not stored."""
 
     cls: type
@@ -26,10 +27,16 @@ class Suspect(NamedTuple):
     lacking: str
 
     def is_renamed(self, declared: Declared) -> bool:
-        """Return whether a node has declared the unknown field, and none has lacked both."""
-        sets = [each for name in names_of(self.cls) for each in declared.get(name, ())]
-        return any(self.unknown in each for each in sets) and all(
-            self.unknown in each or self.lacking in each for each in sets
+        """Return whether a node has declared the unknown field, and none lacked both since."""
+        since = [
+            each
+            for name in names_of(self.cls)
+            for each in dropwhile(
+                lambda s: self.unknown not in s, declared.get(name, ())
+            )
+        ]
+        return bool(since) and all(
+            self.unknown in s or self.lacking in s for s in since
         )
 
 
@@ -41,7 +48,7 @@ class RowRenames(Findings):
     def __init__(self, reader: Reader) -> None:
         super().__init__()
         self._reader = reader
-        self.suspects: set[Suspect] = set()
+        self.suspects: set[PossibleRename] = set()
 
     def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
         """Build an instance, and note its suspects."""
@@ -50,7 +57,9 @@ class RowRenames(Findings):
         return build_and_compare(cls, how, content, reader, self._note)
 
     def _note(self, cls: type, unknown: list[str], lacking: list[str]) -> None:
-        self.suspects.update(Suspect(cls, u, n) for u in unknown for n in lacking)
+        self.suspects.update(
+            PossibleRename(cls, u, n) for u in unknown for n in lacking
+        )
 
     def refuse(self, what: str = "a stored value") -> None:
         """Raise `DecodeError` if a suspect is a renamed field."""

@@ -48,6 +48,7 @@ def record_fields(cls: Any) -> tuple[str, ...]:
 def has_identity(cls: Any) -> bool:
     """Return whether instances compare by identity, as locks and clients do.
 
-    Such an object is shared on purpose, even if it is a record. Only a state stores it as data.
+    Such an object is shared on purpose, even if it is a record. Only in a state or a message
+    does such a record count as data.
     """
     return cls.__eq__ is object.__eq__
