@@ -136,7 +136,9 @@ async def test_queues_are_bounded_and_drop_cancelled_saves(sim, monkeypatch):
     assert store.statistics().waiting == 0
     sim.store("app.db").up()
     await trio.sleep(1)
-    assert sim.store("app.db").execute("select count(*) from ck_state") == [(1,)]
+    assert sim.store("app.db").execute(
+        "select count(*) from ck_state where kind <> '_fields'"
+    ) == [(1,)]
 
 
 @Promise("stale-save-refused")
@@ -150,7 +152,7 @@ async def test_versions_grow_across_sweeps_and_a_clock_that_goes_back(sim, monke
     deleted = await store.save("k", "a", second, None)
     database.set_clock(90_000)
     await trio.sleep(62 + PROBATION)
-    assert database.execute("select * from ck_state") == []
+    assert database.execute("select * from ck_state where kind <> '_fields'") == []
     with pytest.raises(Stale):
         await store.save("k", "a", second, 3)
     assert await store.save("k", "a", deleted, 3) > second > first

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import asynccontextmanager
 from functools import partial
 from itertools import count, islice
+from typing import ClassVar
 
 import trio
 
@@ -16,7 +17,7 @@ from tests.waiting import eventually
 class Door(Entity, kind="door"):
     """Notes its messages in `handled`, which all hosts share."""
 
-    handled: list
+    handled: ClassVar[list]
     value = b""
 
     def dump(self):

@@ -17,7 +17,6 @@ from tests.fronts.alike.judge import (
     everything_in,
     fields_of,
     refusals,
-    types_in,
 )
 from tests.fronts.alike.kinds import EITHER, OWN, WHOLE, Signed, Unnamed
 
@@ -87,7 +86,7 @@ def excuses_for_error(value):
     found = set()
     if any(refusals(value)):
         found.add(Typed.UNSENDABLE)
-    if types_in(value) & {*OWN.values()}:
+    if {*map(type, everything_in(value))} & {*OWN.values()}:
         found.add(Typed.SUBCLASS)
     models = [part for part in everything_in(value) if isinstance(part, BaseModel)]
     if any(_has_other_form(part) for one in models for part in everything_in(one)):
