@@ -15,6 +15,7 @@ from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.server import GenServer
 from clusterkit.annotations.evaluation import annotations_in, type_of
 from clusterkit.annotations.search import types_in
+from clusterkit.durable.roster.roster import running_here
 from clusterkit.errors import Rejected, StoreError
 from clusterkit.errors.cluster_error import hierarchy
 from clusterkit.introspection import annotations_of
@@ -39,22 +40,16 @@ _HISTORIES: Final = (
 _HOSTS: Final = "select key from ck_state where kind = '_host'"
 
 
-def is_upgrade(kinds: Collection[str], host: str, transaction: Transaction) -> bool:
-    """Return whether an earlier release was the last to host one of these durable kinds.
-
-    Args:
-        kinds: The names of the kinds.
-        host: The name of this node.
-        transaction: Runs the statements.
-    """
+def is_upgrade(kinds: Collection[str], transaction: Transaction) -> bool:
+    """Return whether an earlier release was the last to host one of these durable kinds."""
     # The histories come last, since a host of this release writes its entry before all else.
     used = {kind for kind in kinds if _has_durable_rows(kind, transaction)}
-    hosts = {key.partition(" ")[0] for (key,) in transaction.execute(_HOSTS)}
+    hosts = {key for (key,) in transaction.execute(_HOSTS)}
     histories: dict[str, bytes] = dict(transaction.execute(_HISTORIES))
     upgraded = {k for k, h in histories.items() if f'"{MEMBERS}"'.encode() in h}
     # A kind of jobs may have left no row, but the roster keeps one for ever.
     # After an outage at its start, this host may have made that row itself.
-    if hosts and host not in hosts and not upgraded:
+    if hosts and hosts.isdisjoint(running_here) and not upgraded:
         return True
     return any(k in used or k in histories for k in kinds if k not in upgraded)
 

@@ -6,6 +6,7 @@ from typing import Literal
 
 import pydantic
 import pytest
+import trio
 
 from clusterkit import (
     DurableEntity,
@@ -140,6 +141,17 @@ async def test_any_annotation_refuses_until_the_enum_is_plain(sim, plan, annotat
 @once
 async def test_any_trace_of_an_earlier_host_counts(sim, plan, leaves):
     await use_as_earlier_release(sim, leaves=leaves)
+    _kept = handler(plan)
+    with pytest.raises(StoreError, match="plain=True"):
+        await start(sim)
+
+
+@once
+async def test_so_does_the_row_of_a_crashed_host_with_the_same_name(sim, plan):
+    await sim.start("new", entities=[Counter], store=STORE)
+    await trio.sleep(5)
+    await sim.crash("new")
+    sim.store(STORE).execute("delete from ck_state where kind = '_fields'")
     _kept = handler(plan)
     with pytest.raises(StoreError, match="plain=True"):
         await start(sim)
