@@ -7,6 +7,8 @@ that text, and nothing in the store shows whether it has.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from contextlib import suppress
 from itertools import filterfalse
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,6 +16,7 @@ from clusterkit.actors.entity import Entity
 from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.server import GenServer
 from clusterkit.annotations.evaluation import annotations_in, type_of
+from clusterkit.annotations.fields import field_types, fields_of, is_model
 from clusterkit.annotations.search import types_in
 from clusterkit.durable.roster.roster import running_here
 from clusterkit.errors import Rejected, StoreError
@@ -61,11 +64,12 @@ def _has_durable_rows(kind: str, transaction: Transaction) -> bool:
 
 
 def refuse_new_texts() -> None:
-    """Raise `StoreError` if an annotation now gives members that print unlike their values.
-
-    The fields of models had members already.
-    """
-    found = {c for c in types_in(_hints(), in_models=False) if prints_otherwise(c)}
+    """Raise `StoreError` if an annotation now gives members that print unlike their values."""
+    hints = _hints()
+    for model in filter(is_model, [*types_in(hints)]):
+        with suppress(Exception):  # an annotation is any object
+            hints += filter(_had_plain_values, field_types(model).values())
+    found = {c for c in types_in(hints, in_models=False) if prints_otherwise(c)}
     if names := ", ".join(sorted(f"{c.__module__}.{c.__qualname__}" for c in found)):
         raise StoreError(
             f"this program got plain values for {names} from an earlier release of "
@@ -73,6 +77,14 @@ def refuse_new_texts() -> None:
             "the names of steps could change; decorate each such enum with "
             "@register(plain=True) for this upgrade"
         )
+
+
+def _had_plain_values(field: Any) -> bool:
+    """Return whether a model's field has a dict or another class. The rest had members."""
+    return any(
+        issubclass(cls, Mapping) or (fields_of(cls) and not is_model(cls))
+        for cls in types_in([field], in_models=False)
+    )
 
 
 def _hints() -> list[Any]:

@@ -122,6 +122,10 @@ async def start(sim, *more):
         in_rejection,
         lambda plan: handler(list[plan] | None),
         lambda plan: handler(Literal[plan.PRO]),
+        lambda plan: handler(pydantic.create_model("Use", by=(dict[plan, int], ...))),
+        lambda plan: handler(
+            pydantic.create_model("Use", of=(make_dataclass("Row", [("p", plan)]), ...))
+        ),
         lambda plan: handler(make_dataclass("Order", [("plan", plan)])),
         lambda plan: register(make_dataclass("Order", [("plan", plan)])),
     ],
