@@ -14,11 +14,10 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from functools import lru_cache
 from typing import Any, Final
 
-MAPS: Final = frozenset({dict, defaultdict, OrderedDict, Counter})
-"""The standard library's kinds of dict."""
-
-CONTAINERS: Final = MAPS | {list, deque, set, bytearray}
-"""The standard library's mutable containers. Each has a `copy` that keeps its type."""
+CONTAINERS: Final = frozenset(
+    {dict, defaultdict, OrderedDict, Counter, list, deque, set, bytearray}
+)
+"""The standard library's mutable containers."""
 
 
 @lru_cache(maxsize=1024)
