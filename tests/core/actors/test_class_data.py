@@ -3,8 +3,16 @@
 import dataclasses
 import threading
 import typing
-from collections import Counter, OrderedDict, defaultdict, deque
-from types import MappingProxyType
+from collections import (
+    ChainMap,
+    Counter,
+    OrderedDict,
+    UserDict,
+    UserList,
+    defaultdict,
+    deque,
+)
+from types import MappingProxyType, SimpleNamespace
 from typing import Annotated, ClassVar, ClassVar as Shared, Final, Literal, NamedTuple
 
 import attrs
@@ -187,3 +195,9 @@ async def test_tables_and_class_variables_are_shared_and_a_subclass_may_replace_
     assert await node.entity(Quiz, "ann").call(Quiz.answer) == 4
     assert await node.entity(Hard, "bob").call(Quiz.answer) == 10
     assert Quiz.visitors == ["ann", "bob"]
+
+
+@pytest.mark.parametrize("wrapper", [UserDict, UserList, ChainMap, SimpleNamespace])
+def test_a_wrapper_of_a_dict_or_list_is_refused(wrapper):
+    with pytest.raises(ConfigError, match=f"would share the {wrapper.__name__}"):
+        room(wrapper())
