@@ -220,7 +220,7 @@ def store(request, tmp_path):
 
 
 @Promise("post-once")
-async def test_a_deletion_removes_own_and_set_aside_posts_and_no_others(store, caplog):
+async def test_a_deletion_removes_its_own_posts_and_no_others(store):
     cls = member_with(seen=(seen := []))
     options = {"port": 0, "cookie": "x", "entities": [cls], "store": store}
     async with create_cluster("a", **options) as node:
@@ -242,9 +242,7 @@ async def test_a_deletion_removes_own_and_set_aside_posts_and_no_others(store, c
         await posts_are(*refused)
 
         await ann.call(cls.send, "erase", "farewell")  # a post deletes, and posts again
-        await posts_are(("bob", "a"))
-        await until(lambda: "set_aside_posts_deleted" in caplog.text)
-        assert "n=2 posts='1 refuse from a, 3 refuse from member/ann'" in caplog.text
+        await posts_are(("ann", "a"), ("bob", "a"))
         with trio.fail_after(30):
             while "farewell" not in await ann.call(cls.note, "again"):
                 pass

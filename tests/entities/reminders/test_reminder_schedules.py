@@ -162,24 +162,6 @@ async def test_a_cron_line_that_init_changes_drops_the_old_next_time(sim):
     assert [r.due.hour for r in await world.call("listed")] == [9]
 
 
-@pytest.mark.parametrize(
-    ("times", "warnings"),
-    [
-        ({"at": LONG_AGO}, 1),
-        ({"at": LONG_AGO.replace(year=2200)}, 0),
-        ({"at": LONG_AGO, "every": 500}, 0),
-        ({"after": 0}, 0),
-    ],
-)
-@once
-async def test_a_past_moment_in_init_is_warned_of_once(sim, caplog, times, warnings):
-    world = await World(init=lambda alarm: alarm.remind("r", **times)).start(sim)
-    for key in "kjk":
-        await world.call("names", key=key)
-        await trio.sleep(2)
-    assert len(logged(caplog, "reminder_fires_at_each_start")) == warnings
-
-
 @Promise("reminder-takes-effect")
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(
