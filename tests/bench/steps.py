@@ -9,14 +9,19 @@ and the WAL count from the start of the tasks to their end, so they include the 
 clusterkit's steps. Reads are the transactions that wrote nothing, in the whole process.
 The CPU time is that of the process, without the server. The systems take turns; a figure is
 the median and the range of the runs.
+
+With the variable `BENCH_LINES`, each of clusterkit's steps also gets a record that holds so many
+records. That applies to `durable_pairs.py`, too.
 """
 
 import argparse
 import asyncio  # noqa: TID251
 import json
+import os
 import subprocess
 import sys
 from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
 from itertools import cycle
 from time import perf_counter, process_time
 
@@ -32,12 +37,30 @@ COUNTERS = """select pg_snapshot_xmax(pg_current_snapshot())::text::bigint,
 (pg_current_wal_insert_lsn() - '0/0')::bigint"""
 
 
-async def echo(number: int) -> int:
+@dataclass
+class Line:
+    article: str
+    cents: int
+
+
+@dataclass
+class Purchase:
+    customer: str
+    lines: list[Line]
+
+
+LINES = os.environ.get("BENCH_LINES")
+RECORDS = (
+    [Purchase("ann", [Line("tea", n) for n in range(int(LINES))])] if LINES else []
+)
+
+
+async def echo(number: int, *_: Purchase) -> int:
     return number
 
 
 def copy_of_echo(name):
-    async def function(number: int) -> int:
+    async def function(number: int, *_: Purchase) -> int:
         return number
 
     function.__name__ = name
@@ -59,7 +82,9 @@ class Saga(aio.DurableEntity[int], kind="saga"):
     @saga
     async def work(self, run: TaskRun, steps: int) -> int:
         functions = zip(range(steps), cycle(self.functions))
-        return sum([await run.step(f"step {n}", echo, n) for n, echo in functions])
+        return sum(
+            [await run.step(f"step {n}", echo, n, *RECORDS) for n, echo in functions]
+        )
 
     @work.ended
     def ended(self, run: TaskRun) -> None:
