@@ -1,8 +1,5 @@
 """Stored work keeps its arguments when a deploy changes parameters, or it waits."""
 
-import pickle  # noqa: TID251
-from copy import deepcopy
-from dataclasses import replace
 from functools import wraps
 
 import msgpack
@@ -31,6 +28,9 @@ from tests.durable.undo.trips import Trip, refuse
 from tests.promises import Promise
 from tests.waiting import eventually
 
+REPLACED = "customer: int, amount: int, fee: int = 0"
+RENAMED = "customer: int, amount: int, /, fee: int = 0"
+
 
 def by_sql(sim, **options):
     async def insert(cls, key, handler, *args):
@@ -40,8 +40,8 @@ def by_sql(sim, **options):
     return lambda *post: aio.run(insert, *post)
 
 
-async def with_work(sim, loop):
-    old = Release(FIRST, loop)
+async def with_work(sim, loop, parameters=FIRST):
+    old = Release(parameters, loop)
     node = await sim.start("a", entities=[old.shop], store="db")
     await old.leave_work(node, by_sql(sim))
     await trio.sleep(2)
@@ -61,7 +61,7 @@ async def deploy(sim, release):
     [
         (SWAPPED, "asyncio"),
         (SWAPPED, "trio"),
-        ("customer: int, amount: int, fee: int = 0", "trio"),
+        (RENAMED, "trio"),
         ("fee: int = 0, customer: int = 0, cents: int = 0", "asyncio"),
         ("cents: int, /, *, customer: int = 0", "trio"),
     ],
@@ -95,6 +95,31 @@ async def test_work_waits_for_a_removed_parameter_but_an_undo_drops_it(
     await deploy(sim, old := Release(FIRST, loop))
     await sim.skip(60)
     assert sorted(old.booked + bookings(UNDOS)) == bookings()
+
+
+@Promise("new-parameter-name-is-rename")
+@once
+async def test_each_kind_of_work_waits_for_a_replaced_parameter(sim, caplog):
+    await with_work(sim, "asyncio")
+    await deploy(sim, new := Release(REPLACED, "asyncio"))
+    await sim.skip(30)
+    assert new.booked == []
+    for event in "post_failed", "tasks_wait", "step_retried":
+        assert "put `/` after the new name" in events(caplog, event)[-1].getMessage()
+
+    await sim.stop("a")
+    await deploy(sim, new := Release(RENAMED, "asyncio"))
+    await sim.skip(120)
+    assert sorted(new.booked) == bookings()
+
+
+@Promise("new-parameter-name-is-rename")
+@once
+async def test_a_declared_rename_can_be_rolled_back(sim):
+    await with_work(sim, "trio", RENAMED)
+    await deploy(sim, old := Release(FIRST))
+    await sim.skip(60)
+    assert sorted(old.booked) == bookings()
 
 
 @once
@@ -148,7 +173,8 @@ async def test_the_check_fails_for_the_rows_that_would_wait(sim):
 
     await with_work(sim, "trio")
     every = {key for key, *_ in bookings()}
-    assert failures(FIRST) == failures(SWAPPED) == set()
+    assert failures(FIRST) == failures(SWAPPED) == failures(RENAMED) == set()
+    assert failures(REPLACED) == every
     assert failures(REMOVED) == every - {*UNDOS}
     assert failures("cents: int", has_names=False) == every
     assert not failures(f"{FIRST}, *, tip: str = ''", has_names=False)
@@ -196,7 +222,7 @@ async def test_names_that_an_old_host_has_passed_on_from_another_post_do_not_cou
 
 @once
 async def test_a_repeat_of_a_post_is_still_one_after_a_rename(sim):
-    old, new = Release(FIRST), Release("customer: int, amount: int")
+    old, new = Release(FIRST), Release("customer: int, amount: int, /")
     for release in old, new:
         node = await sim.start("a", entities=release.classes, store="db")
         ref = node.entity(release.shop, "outside").idempotent("once")
@@ -274,32 +300,24 @@ async def test_a_handler_may_be_overridden_or_decorated(sim, classes):
 @on_both_loops
 @pytest.mark.parametrize("reads", [False, True])
 @once
-async def test_the_undo_of_a_child_is_warned_only_if_it_reads_its_key(
-    sim, loop, reads, caplog
-):
+async def test_the_undo_of_a_child_waits_if_it_reads_its_key(sim, loop, reads, caplog):
     async def recall(job, step: Undo[int | str | None]) -> None:
-        got.append(step)
-        trip.seen.append(f"{step.is_done} {step} {reads and step.message_id}")
+        trip.seen.append(f"{step} {reads and step.message_id}")
 
     async def parent(job, run):
-        for key in "cd":
-            ref = job.node.entity(trip.cls, key)
-            await run.child(key, ref, trip.cls.work, undo=job.recall)
+        ref = job.node.entity(trip.cls, "c")
+        await run.child("c", ref, trip.cls.work, undo=job.recall)
         refuse()
 
     async def child(job, run):
         return 7
 
-    trip, got = Trip(sim, loop), []
+    trip = Trip(sim, loop)
     trip.cls.recall = recall
     await trip.begin(parent, child)
+    if reads:
+        await eventually(lambda: "take self.message_id" in caplog.text)
+        assert trip.seen == []
+        reads = False
     await trip.end()
-    assert len(events(caplog, "child_key_unused")) == reads
-    step, plain = got[0], Undo(got[0].message_id, is_done=True, result=7)
-    assert (step, plain, repr(step), hash(step)) == (
-        plain,
-        step,
-        repr(plain),
-        hash(plain),
-    )
-    assert pickle.loads(pickle.dumps(step)) == deepcopy(step) == replace(step) == plain
+    assert trip.seen == ["Undo(is_done=True, result=7) False"]

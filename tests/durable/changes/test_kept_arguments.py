@@ -1,7 +1,8 @@
 """Stored arguments in real stores: ours, and those that 0.6.0 has left.
 
 `python -m tests.durable.changes.test_kept_arguments FOLDER` writes files for a new format.
-Those in `format1` are from 0.6.0, which has stored no names.
+Those in `format1` are from 0.6.0, which has stored no names. Those in `names_format1` are from
+0.11.0, which has stored names without a mark. So both take a new name for a rename.
 """
 
 import re
@@ -13,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import psycopg
+import pytest
 import trio
 
 from clusterkit import blocking
@@ -26,7 +28,7 @@ from tests.durable.kept_stores import main, until_rows
 from tests.promises import Promise
 from tests.store.nodes import node_with
 
-KEPT = Path(__file__).parent / "format1"
+KEPT = [Path(__file__).parent / name for name in ("format1", "names_format1")]
 SCHEMA = "kept_arguments"
 OPEN = "select 1 from ck_task union all select 1 from ck_post"
 
@@ -70,15 +72,17 @@ LATER = "customer: int, amount: int, fee: int = 0, *, note: str = ''"
 
 
 @Promise("old-data-opens")
-async def test_a_kept_file_works(sqlite_url):
-    shutil.copy(KEPT / "store.db", sqlite_url)
+@pytest.mark.parametrize("kept", KEPT, ids=lambda path: path.name)
+async def test_a_kept_file_works(sqlite_url, kept):
+    shutil.copy(kept / "store.db", sqlite_url)
     assert await finish(sqlite_url, Release(LATER)) == bookings()
 
 
 @Promise("old-data-opens")
-async def test_a_kept_dump_works(postgres):
+@pytest.mark.parametrize("kept", KEPT, ids=lambda path: path.name)
+async def test_a_kept_dump_works(postgres, kept):
     postgres.execute(f"drop schema if exists {SCHEMA} cascade")
-    postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))
+    postgres.execute((kept / "postgres.sql").read_text(encoding="utf-8"))
     url = f"{postgres.url()}&schema={SCHEMA}"
     assert await finish(url, Release(LATER)) == bookings()
 

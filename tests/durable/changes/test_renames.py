@@ -1,11 +1,16 @@
-"""What a waiting saga and its undos get after a deploy has renamed a function or a parameter."""
+"""What a waiting saga and its undos get after a deploy has changed a function or a value."""
+
+from datetime import UTC, datetime
 
 import pytest
+import trio
 
 from clusterkit import TaskRun, Undo, aio, call, saga
-from clusterkit.actors import parameter_names
+from clusterkit.sagas import repairs
 from tests.durable.tasks.sagas import events, once
+from tests.durable.undo.trips import Trip, refuse
 from tests.promises import Promise
+from tests.waiting import eventually
 
 got = []
 
@@ -13,7 +18,6 @@ got = []
 @pytest.fixture(autouse=True)
 def _fresh_process():
     got.clear()
-    parameter_names._log_rename.cache_clear()
 
 
 class Order(aio.DurableEntity[None], kind="order"):
@@ -25,10 +29,6 @@ class Order(aio.DurableEntity[None], kind="order"):
         await run.step("charge", self.charge, *self.arguments, undo=undo)
         await run.sleep("returns", 30)
         await run.until("never", lambda: False)
-
-    @saga(public=True)
-    async def greet(self, run: TaskRun, lang: str = "en") -> None:
-        await run.sleep("a while", 30)
 
     @call
     async def send_back(self) -> None:
@@ -83,73 +83,123 @@ class OtherProvider(Order, kind="order"):
         got.append((100 * amount, lang))
 
 
-class WithLocale(Order, kind="order"):
-    @saga(public=True)
-    async def greet(self, run: TaskRun, locale: str = "en") -> None:
-        await run.sleep("a while", 30)
-        await run.update("greet", lambda: got.append(locale))
+class Corrected(Order, kind="order"):
+    undo = "void"
 
-    async def refund(self, step: Undo[None], amount: int, locale: str = "en") -> None:
-        got.append((amount, locale))
+    async def void(self, step: Undo[None], amount: int, lang: str) -> None:
+        got.append("voided")
 
 
-async def send_back_after_deploy(sim, new, keys):
-    node = await sim.start("a", entities=[Order], store="db")
-    for key in keys:
-        await node.entity(Order, key).post(Order.checkout)
-        await node.entity(Order, key).post(Order.greet, "fr")
-    await sim.skip(5)
+async def deploy(sim, cls):
     await sim.stop("a")
-    node = await sim.start("a", entities=[new], store="db")
-    await sim.skip(60)
-    for key in keys:
-        await node.entity(new, key).call(new.send_back)
+    node = await sim.start("a", entities=[cls], store="db")
+    await sim.skip(120)
+    return node.entity(cls, 1)
+
+
+async def send_back_after_deploy(sim, old, new, *, has_mark=True):
+    node = await sim.start("a", entities=[old], store="db")
+    await node.entity(old, 1).post(old.checkout)
+    await sim.skip(15)
+    if not has_mark:
+        db = sim.store("db")
+        [(data,)] = db.execute("select data from ck_answer where id like '%(undo)%'")
+        assert b',"mark":"**"' in data
+        db.execute(
+            "update ck_answer set data = :data where id like '%(undo)%'",
+            data=data.replace(b',"mark":"**"', b""),
+        )
+    await (await deploy(sim, new)).call(new.send_back)
     await sim.skip(5)
 
 
 @Promise("undo-arguments-and-retries")
-@pytest.mark.parametrize("new", [Renamed, Reordered])
-@once
-async def test_a_renamed_undo_refunds_the_price_that_was_charged(sim, new, caplog):
-    await send_back_after_deploy(sim, new, [1])
-    assert got == [(500, "fr")]
-    assert not events(caplog, "argument_renamed")
-
-
 @Promise("replaced-undo-values")
-@pytest.mark.parametrize("new", [Retyped, InEuros, OtherProvider])
+@pytest.mark.parametrize("new", [Renamed, Reordered, OtherProvider])
 @once
-async def test_an_undo_that_takes_other_values_gets_those_of_the_replay(sim, new):
-    await send_back_after_deploy(sim, new, [1])
+async def test_a_renamed_undo_refunds_the_price_that_was_charged(sim, new):
+    await send_back_after_deploy(sim, Order, new)
     assert got == [(500, "fr")]
 
 
-@Promise("new-parameter-name-is-rename")
 @once
-async def test_a_renamed_parameter_gets_its_value_and_is_logged_once(sim, caplog):
-    await send_back_after_deploy(sim, WithLocale, [1, 2])
-    assert got == ["fr", "fr", (500, "fr"), (500, "fr")]
-    of_saga, of_undo = (one.getMessage() for one in events(caplog, "argument_renamed"))
-    assert "keep lang until" in of_saga
-    assert "amount, locale" in of_undo
-
-
-class WithAlias(Order, kind="order"):
-    give_back = Order.refund
+async def test_another_undo_with_the_same_values_replaces_the_stored_one(sim):
+    await send_back_after_deploy(sim, Order, Corrected)
+    assert got == ["voided"]
 
 
 @Promise("replaced-undo-values")
-@pytest.mark.parametrize(("old", "amount"), [(Order, 500), (WithAlias, 600)])
+@pytest.mark.parametrize(
+    ("old", "new", "has_mark"),
+    [
+        (Order, Retyped, True),
+        (Order, InEuros, True),
+        (Order, InEuros, False),
+        (Renamed, Order, True),
+    ],
+)
 @once
-async def test_a_rollback_of_a_rename_needs_an_alias_to_keep_the_values(
-    sim, old, amount
+async def test_an_undo_waits_for_a_function_that_takes_its_values(
+    sim, old, new, has_mark
 ):
-    node = await sim.start("a", entities=[Renamed], store="db")
-    await node.entity(Renamed, 1).post(Renamed.checkout)  # charges 600
-    await sim.skip(5)
-    await sim.stop("a")
-    node = await sim.start("a", entities=[old], store="db")
-    await sim.skip(60)
-    await node.entity(old, 1).call(old.send_back)
-    await sim.skip(5)
-    assert got == [(amount, "fr")]
+    await send_back_after_deploy(sim, old, new, has_mark=has_mark)
+    assert got == []
+    await deploy(sim, old)
+    assert got == [old.arguments]
+
+
+async def interrupted_charge(sim, first, then, *, fails=True):
+    """Kill the host in the first try of a step, and give the next try other arguments."""
+
+    async def charge(price: str, at: datetime) -> None:
+        await trip.effect(price)
+
+    async def refund(job, step: Undo[None], price: str, at: datetime) -> None:
+        await trip.effect(f"-{price}")
+
+    async def script(job, run):
+        now = datetime.fromtimestamp(sim.wall(), UTC)
+        await run.step("charge", charge, price, now, undo=job.refund)
+        if fails:
+            refuse()
+
+    trip, price = Trip(sim), first
+    trip.cls.refund, trip.troubles[first] = refund, [60]
+    await trip.begin(script)
+    await trio.sleep(1)
+    price = then
+    await trip.kill()
+    return trip
+
+
+@Promise("replaced-undo-values")
+@pytest.mark.parametrize(
+    ("action", "seen"), [("retry", ["c", "-c"]), ("cancel", ["c"])]
+)
+@once
+async def test_an_undo_is_held_if_the_tries_of_its_step_had_other_values(
+    sim, action, seen, caplog
+):
+    trip = await interrupted_charge(sim, "b", "c")
+    await eventually(lambda: events(caplog, "step_held"))
+    await trip.kill()
+    await trio.sleep(60)
+    assert trip.seen == ["c"]
+    assert "`tasks retry` runs the undo" in events(caplog, "step_held")[0].getMessage()
+    [(id_,)] = trip.rows("select id from ck_task")
+    assert await repairs.request(trip.node._runtime, "job/p", action, id_, 5)
+    await trip.end()
+    assert trip.seen == seen
+
+
+@once
+async def test_a_corrected_value_needs_no_operator_if_nothing_is_undone(sim):
+    trip = await interrupted_charge(sim, "b", "c", fails=False)
+    assert ((await trip.end()).outcome, trip.seen) == ("done", ["c"])
+
+
+@once
+async def test_another_time_holds_no_undo(sim):
+    trip = await interrupted_charge(sim, "a", "a")
+    await trip.end()
+    assert trip.seen == ["a", "-a"]
