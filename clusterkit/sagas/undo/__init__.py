@@ -10,8 +10,9 @@
    instead (`final_steps`).
 2. The method's *end* is stored in one of two ways. A cancel is stored in `TaskStatus.asked`
    (`requests`). A failure or a result is stored in the row `END` (`forward`). Both take
-   effect only when the marked steps have finished. After the end, no step or wait begins, and
-   the method never starts again.
+   effect only when the marked steps have finished. A cancel also waits through the plain
+   steps that follow those (`tails`). After the end, no step or wait begins, and the method
+   never starts again.
 3. A try of a step with an undo is shielded from cancellation (`guard`). The run is
    interrupted once the last such try and its threads have ended. A try gets up to its
    `timeout`, or else `LAST_TRY` more seconds. The threads then get up to `WARN_AFTER` seconds.

@@ -45,7 +45,7 @@ class AdoptionPolicy(UndoPolicy):
         if is_cancelled and self.finals.is_running:
             self._stick("cannot tell whether its final step has begun")
         self._adopt()
-        self._commits.is_stopped |= is_cancelled
+        self._commits.is_stopped |= is_cancelled and not record.tails
 
     def _admit_end(self) -> None:
         if self._has_adopted:

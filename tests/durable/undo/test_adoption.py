@@ -297,3 +297,27 @@ async def test_a_final_step_that_has_finished_keeps_the_earlier_steps(sim, loop)
     await bank.cancel()
     assert (await bank.outcome(), bank.ends[0].final_outcome) == ("cancelled", "done")
     assert bank.seen == ["debit", "ship", "insurance", "refund insurance"]
+
+
+@Promise("cancel-waits-for-plain-steps")
+@on_both_loops
+@pytest.mark.parametrize("has_stopped", [False, True])
+@once
+async def test_a_cancel_waits_for_the_step_after_a_final_one(sim, loop, has_stopped):
+    async def script(order, run, **options):
+        await order.book(run, "debit")
+        await order.do(run, "ship", **options)
+        if has_stopped:
+            await run.sleep("stop", 0)
+        await order.do(run, "capture")
+        await run.sleep("rest", DAY)
+
+    bank = Bank(sim, loop)
+    bank.troubles["capture"] = OSError()
+    await bank.deploy(script, undo=False)
+    await bank.deploy(partial(script, final=True), undo=True)
+    await bank.cancel()
+    await trio.sleep(10)
+    bank.troubles.clear()
+    assert await bank.outcome() == "cancelled"
+    assert bank.seen == ["debit", "ship", *["capture"] * (not has_stopped)]

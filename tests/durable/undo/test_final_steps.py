@@ -81,19 +81,25 @@ async def test_a_time_limit_waits_for_the_outcome(
 @Promise("cancel-waits-for-final-step")
 @on_both_loops
 @once
-async def test_two_timers_of_the_loop_wait_for_the_same_try(sim, loop):
+async def test_two_cancellations_wait_for_the_same_try(sim, loop):
     async def script(job, run):
         await job.book(run, "charge")
         if loop == "trio":
-            with trio.fail_after(4), trio.fail_after(2):
+            with trio.CancelScope() as outer, trio.CancelScope() as inner:
+                cancels.extend([inner.cancel, outer.cancel])
                 await job.ship(run)
         else:
-            async with asyncio.timeout(4), asyncio.timeout(2):
-                await job.ship(run)
+            branch = asyncio.ensure_future(job.ship(run))
+            cancel = partial(branch.get_loop().call_soon_threadsafe, branch.cancel)
+            cancels.extend([cancel, cancel])
+            await asyncio.wait([branch])
 
-    trip = Trip(sim, loop)
+    trip, cancels = Trip(sim, loop), []
     trip.troubles["ship"] = [6, Rejected("a second try")]
     await trip.begin(script)
+    for n in range(2):
+        await trio.sleep(2)
+        cancels[n]()
     _, final, seen = await ended(trip)
     assert (final, seen) == ("done", ["charge", "ship"])
 
