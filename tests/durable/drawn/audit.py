@@ -6,7 +6,8 @@ from itertools import product
 from typing import NamedTuple
 
 from .laws import LAWS, health, progress
-from .ledger import LEDGER_LAWS, arguments_stay
+from .ledger import LEDGER_LAWS, arguments_stay, deletions_leave_orders_whole
+from .stop_laws import STOP_LAWS
 from .storm_laws import ORDER_LAWS, STORM_LAWS, waived
 from .undo_laws import UNDO_LAWS, Undoing
 
@@ -33,10 +34,13 @@ def _checks(journal):
     """Yield each law with what it judges."""
     if journal.leftovers:
         yield from ((law, journal) for law in (progress, health, arguments_stay))
+    elif journal.all("deleted"):  # which takes the hooks and the state with it
+        laws = health, arguments_stay, deletions_leave_orders_whole
+        yield from ((law, journal) for law in laws)
     else:
         current = journal.without_stale() if journal.stale else journal
         runs = [r for r in journal.runs() if journal.program.node(r).kind == "undo"]
-        for law in LAWS + LEDGER_LAWS:
+        for law in LAWS + LEDGER_LAWS + STOP_LAWS:
             yield law, current if law in ORDER_LAWS else journal
         for law, run in product(UNDO_LAWS, runs):
             yield law, Undoing(current if law in ORDER_LAWS else journal, run)

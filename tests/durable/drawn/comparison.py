@@ -1,6 +1,6 @@
 """Checks drawn saga programs, and that they do no worse than on the latest release.
 
-    python -m tests.durable.drawn.comparison FIRST COUNT [--only FAMILY] [--shrink]
+    python -m tests.durable.drawn.comparison FIRST COUNT [--only FAMILY] [--alone] [--shrink]
 
 A seed has a program of each of the `FAMILIES`, which is played calm, and then with faults.
 This prints a line for each seed that fails, and a summary. With a single seed it prints the
@@ -25,11 +25,16 @@ from tests.releases import LATEST
 
 from .audit import Violation, violations
 from .draw import draw, with_faults
+from .mistakes import draw_mistakes, with_mistaken_faults
 from .orders import draw_orders, with_aimed_faults
 from .shrink import variants
 from .world import play
 
-FAMILIES = {"trees": (draw, with_faults), "orders": (draw_orders, with_aimed_faults)}
+FAMILIES = {
+    "trees": (draw, with_faults),
+    "orders": (draw_orders, with_aimed_faults),
+    "mistakes": (draw_mistakes, with_mistaken_faults),
+}
 """What draws the program of a seed, and what adds its faults."""
 
 MARGINS = {"unfinished runs": 0, "tries": 0, "commits": 0, "seconds": 1.0}
@@ -88,7 +93,12 @@ class Comparison:
                 for law, text in failures
             ]
         self.mended += bool(broken)
-        if broken:
+        if (
+            broken
+            or journal.all("stopped")
+            or journal.all("kept")
+            or journal.all("deleted")
+        ):
             return []
         for total, each in zip(self.sums, (journal, before), strict=True):
             total.update(costs(each))
@@ -152,7 +162,7 @@ def compare(comparison, seeds, *, shrinks=False):
                 program = comparison.shrunk(program, failures[0].law)
         if len(seeds) == 1 or (failures and shrinks):
             say(comparison.report(program))
-    if len(seeds) > 1:
+    if len(seeds) > 1 and comparison.theirs:
         say(comparison.summary())
     say(f"{len(seeds) - failed} of {len(seeds)} seeds hold")
     return not failed
@@ -164,12 +174,14 @@ def main():
     parser.add_argument("count", type=int, help="the number of seeds")
     parser.add_argument("--only", choices=FAMILIES, help="one family")
     parser.add_argument("--shrink", action="store_true", help="each program that fails")
+    parser.add_argument("--alone", action="store_true", help="without the release")
     parser.add_argument("--checkout", default=TOP, help="another one than this")
     given = parser.parse_args()
     with ExitStack() as stack:
         checkout = stack.enter_context(version("checkout", given.checkout))
-        release = stack.enter_context(released(LATEST))
-        players = partial(checkout.run, play), partial(release.run, play)
+        players = [partial(checkout.run, play), None]
+        if not given.alone:
+            players[1] = partial(stack.enter_context(released(LATEST)).run, play)
         seeds, holds = range(given.first, given.first + given.count), True
         for family in [given.only] if given.only else FAMILIES:
             say(f"{family}:")

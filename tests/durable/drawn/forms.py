@@ -10,7 +10,8 @@ import trio
 from clusterkit import Limit, Rejected, StepFailed
 from tests.promises import STRICT
 
-from .programs import SLOTS
+from .journal import Sheet
+from .programs import SLOTS, rest_before
 from .signatures import values
 
 FAILURES = (Rejected, StepFailed, TimeoutError)
@@ -29,9 +30,15 @@ class Forms:
         self.world, self.program = entity.world, entity.world.program
         self.kind = self.program.node(name).kind
         self.note = partial(entity.note, run=name, start=next(self.world.starts))
+        # A correction is a deploy, so it does not reach a start that is under way.
+        self.corrected = {
+            rule: {*names} for rule, names in self.world.corrected.items()
+        }
 
     async def play(self, name, parts=None):
         """Run a node, and note how it ends. An implied block gets its `parts`."""
+        if name in self.corrected["tail"]:
+            await self.play(rest_before(name))
         node = self.program.node(name)
         parts = node.parts if parts is None else parts
         date = self.world.date_of(name) if node.is_dated else None
@@ -59,18 +66,40 @@ class Forms:
         options = {"tries": node.tries, "timeout": node.timeout}
         if node.limit:
             options["limit"] = Limit(node.limit, concurrency=SLOTS[node.limit])
+        entity, release = self.entity, self.entity.release
         if node.undo:
-            options["undo"] = self.entity.undo
+            options["undo"] = getattr(entity, release.undos.split()[0])
         if node.final:
             options["final"] = True
-        args = values(self.entity.release.of_steps, self.arguments)
-        return await self.run.step(name, self.entity.act, name, *args, **options)
+        args = values(release.of_steps, {*self.arguments, ("price", release.price)})
+        self.note("gives", name, tuple(args))
+        if not node.changes:
+            return await self.run.step(name, entity.act, name, *args, **options)
+        sheet, marks = Sheet(), []
+        function = entity.fill if node.changes == "returned" else entity.annotate
+        if node.undo:  # which gets the step's arguments, but not those of its partial
+            call = partial(function, sheet, marks), name
+        else:
+            call = function, sheet, marks, name
+        try:
+            result = await self.run.step(name, *call, *args, **options)
+        finally:
+            self.note("read", name, sheet.marks + marks)
+        return result.number if node.changes == "returned" else result
 
     async def update(self, name, *_):
         return await self.run.update(name, self.entity.add, name)
 
     async def sleep(self, name, node, _):
         await self.run.sleep(name, node.seconds)
+
+    async def nap(self, name, node, _):
+        """Wait by a timer of the loop, until that mistake is corrected."""
+        if self.name in self.corrected["timer"]:
+            await self.run.sleep(name, node.seconds)
+        else:
+            await self.wait(node.seconds)
+            self.note("overslept", name)
 
     async def until(self, name, node, _):
         def take() -> str:
@@ -85,7 +114,10 @@ class Forms:
         options = {"undo": self.entity.recall} if node.undo else {}
         if node.final is not None:
             options["final"] = node.final
+        elif name in self.corrected["child"]:
+            options["final"] = False
         args = values(self.entity.release.of_sagas, self.arguments)
+        self.note("gives", name, tuple(args))
         ref = self.entity.node.entity(cls, key)
         return await self.run.child(name, ref, cls.work, name, *args, **options)
 

@@ -8,14 +8,13 @@ the losers of races, and *void* if none does.
 from __future__ import annotations
 
 import re
+from itertools import dropwhile
 
 from .programs import is_inside
 from .signatures import arguments_of, meanings
 
 DOUBTS = ("final_step_unknown", "undo_skipped")
 """The events that ask an operator to finish an order by hand."""
-
-TRAPS = ("child_has_final", "step_after_final")
 
 RACES = ("race", "first")
 WAITS = ("sleep", "until")
@@ -76,14 +75,21 @@ class Ledger:
                 names.add(entry.name)
             elif entry.event == "undo acted":
                 names -= {n for n in names if is_inside(f"{n}.", entry.name)}
-        self.names = names
+        self.names, program = names, journal.program
+        stopped = {program.node(stop.name).id for stop in journal.stops("tail")}
+        failed = {program.node(entry.name).id for entry in journal.all("raised")}
+        blocks = map(program.node, journal.names("timeout"))
+        timed = {b.parts[0].id for b in blocks if not _has_final(b.parts)}
+        # Where a tail may end, beside waits and undos.
+        self._ends = stopped | failed | timed
+        self._is_overridden = bool(journal.all("operator"))
         self._ids = {journal.program.node(name).id for name in names}
 
     def is_void(self, node):
         return not any(one.id in self._ids for one in (node, *node.walk()))
 
     def is_whole(self, node, *, may_be_cut=True):
-        """A run that `may_be_cut` can lack what follows its point of no return."""
+        """A run that `may_be_cut` can lack what follows the tail of its final step."""
         if node.form in RACES:
             return sum(part.id in self._ids for part in node.parts) == 1
         if node.form != "child":
@@ -93,7 +99,19 @@ class Ledger:
         return all(
             self.is_whole(part, may_be_cut=may_be_cut)
             for earlier, part in _with_earlier(_in_sequence(node))
-            if not (may_be_cut and _has_final(earlier))
+            if not (may_be_cut and self._is_past_tail([*earlier, part]))
+        )
+
+    def _is_past_tail(self, parts):
+        """Return whether a cancel may take effect before the last of these parts."""
+        after = [*dropwhile(lambda part: not part.final, parts)][1:]
+        return any(
+            self._is_overridden
+            or part.id in self._ends
+            or part.undo
+            or part.final is not None
+            or part.form not in ("step", "update")
+            for part in after
         )
 
     def is_undone(self, run):
@@ -112,8 +130,8 @@ class Ledger:
 def orders_end_whole(journal):
     """An order is whole, or void, or the log names it. One that is `done` lacks nothing.
 
-    The manual has two exceptions, which are `TRAPS` unless the program has chosen them: what
-    follows a final step may be cut, and a child that is not final keeps its effects alone.
+    A program can choose two exceptions: what follows the tail of a final step may be cut, and a
+    child with `final=False` keeps its effects alone.
     """
     ledger = Ledger(journal)
     for order in filter(is_order, journal.program.roots):
@@ -122,10 +140,26 @@ def orders_end_whole(journal):
             is_right = ledger.is_whole(order, may_be_cut=False)
         else:
             is_kept = _has_final(_in_sequence(order)) and ledger.is_whole(order)
-            is_right = is_kept or ledger.is_undone(order)
+            is_right = (
+                is_kept or ledger.is_undone(order) or _is_kept_by_child(journal, order)
+            )
         if not (is_right or _is_named(journal, name)):
             stand = sorted(one for one in ledger.names if is_inside(one, name))
             yield f"{name} is {outcome}, with the effects {stand}"
+
+
+def _is_kept_by_child(journal, order):
+    """Return whether an order is whole up to a child of which it has not said whether it is final."""
+    ledger, parts = Ledger(journal), _in_sequence(order)
+    unsaid = {
+        journal.program.node(name)
+        for name in journal.names("child")
+        if journal.is_unsaid(name) and not journal.outcomes(name)
+    }
+    return any(
+        part in unsaid and all(map(ledger.is_whole, [*earlier, part]))
+        for earlier, part in _with_earlier(parts)
+    )
 
 
 def _is_named(journal, order):
@@ -170,61 +204,44 @@ def waiting_orders_are_listed(journal):
 
 
 def arguments_stay(journal):
-    """Each effect has the arguments that its order began with, but those that a deploy removes."""
+    """Each run and effect has the arguments that its order began with, but those that a deploy removes."""
     program = journal.program
-    lists = [parameters for release in program.releases for parameters in release]
-    for entry in journal.all("acted") + journal.all("undo acted") if lists else ():
+    lists = [parameters for release in program.releases for parameters in release.lists]
+    entries = journal.all("got") + journal.all("acted") + journal.all("undo acted")
+    for entry in entries if lists else ():
         given = arguments_of(entry.name.partition(".")[0])
         kept = {one for one in given if all(one[0] in meanings(each) for each in lists)}
-        if not kept <= {*(entry.value or ())} <= given:
+        if not kept <= {one for one in entry.value or () if one[0] != "price"} <= given:
             yield f"{entry.name} {entry.event} with {entry.value}, not {sorted(given)}"
 
 
-def traps_are_logged(journal):
-    """A run without faults warns of each of the `TRAPS` that it meets. No other run warns."""
-    program = journal.program
-    if not all(map(is_order, program.roots)):
-        has_finals = any(node.final for node in program.nodes.values())
-        if not has_finals and any(_logged(journal, trap) for trap in TRAPS):
-            yield "a program without a final step has warned of one"
-        return
-    traps = [*_traps(journal)]
-    for event in TRAPS:
-        logged = _logged(journal, event)
-        runs = {program.entity_of(run) for trap, run, _ in traps if trap == event}
-        if wrong := {*logged} - runs:
-            yield f"{sorted(wrong)} have logged {event} without that trap"
-        met = [run for trap, run, is_met in traps if trap == event and is_met]
-        if met and not (logged or program.faults):
-            yield f"{met} have not logged {event}"
-
-
-def _traps(journal):
-    """Yield each trap, the run that must log it, and whether the program has surely met it."""
-    program = journal.program
-    for run in journal.runs():
-        node, parents = program.node(run), program.runs_around(run)
-        is_unsaid = parents and node.final is None and not node.undo
-        if is_unsaid and _has_final(_in_sequence(node)):
-            yield "child_has_final", parents[0], journal.final_outcome(run)
-        if not node.final:
-            returned = {
-                program.node(e.name) for e in journal.all("returned") if e.run == run
-            }
-            for follower in _followers(node):
-                yield "step_after_final", [*parents, run][0], follower in returned
-
-
-def _followers(run):
-    """Yield the verbs without an undo that follow a final one, with no wait between."""
-    follows = False
-    for part in _in_sequence(run):
-        if follows and not (part.undo or part.form in (*WAITS, *RACES)):
-            yield part
-        follows = part.final or (follows and part.form not in WAITS)
+def deletions_leave_orders_whole(journal):
+    """`self.delete()` raises just while a saga has steps to undo or to finish."""
+    ledger, program = Ledger(journal), journal.program
+    for entry in journal.all("deleted"):
+        order = program.node(entry.name)
+        has_ended = any(hook.at < entry.at for hook in journal.all("hook", entry.name))
+        is_kept = _has_final(_in_sequence(order)) and ledger.is_whole(order)
+        if not (
+            has_ended
+            or is_kept
+            or ledger.is_void(order)
+            or _is_named(journal, entry.name)
+        ):
+            yield f"{entry.name} is deleted, with the effects {sorted(ledger.names)}"
+    for entry in journal.all("kept"):
+        reached = (
+            e for e in journal.all("reached") if e.run == entry.run and e.at < entry.at
+        )
+        has_begun = any(
+            program.node(e.name).undo or program.node(e.name).final for e in reached
+        )
+        hooks = journal.all("hook", entry.run)
+        if not has_begun or (hooks and hooks[-1].at < entry.at):
+            yield f"{entry.name} has refused its deletion without a reason"
 
 
 LEDGER_LAWS = (
     orders_end_whole, doubts_are_logged, waiting_orders_are_listed, arguments_stay,
-    traps_are_logged,
+    deletions_leave_orders_whole,
 )  # fmt: skip

@@ -58,6 +58,12 @@ def program_of(seed, family):
     return with_faults(draw(seed), play(draw(seed)))
 
 
+@cache
+def holds(program):
+    """Return whether a program keeps all laws. Call this with all rules on."""
+    return not violations(play(program))
+
+
 @dataclass(frozen=True)
 class Rule:
     switch_off: Callable[[pytest.MonkeyPatch], object]
@@ -71,7 +77,7 @@ class Rule:
         with pytest.MonkeyPatch.context() as patch:
             self.switch_off(patch)
             broken = {violation.law for violation in violations(play(program))}
-        return bool(broken & {*self.breaks.split()}) and not violations(play(program))
+        return bool(broken & {*self.breaks.split()}) and holds(program)
 
     def find_seed(self):
         return next(filter(self.is_missed, (self.seed, *SEEDS)), None)
@@ -227,7 +233,7 @@ def refusal(verdict):
     )
 
 
-# Few drawn programs meet these two windows, so their rules get a written one.
+# Few drawn programs meet these windows, so their rules get a written one.
 
 SKIPPED_UNDO = Program(
     0,
@@ -316,6 +322,23 @@ TWO_FINALS = Program(
     (Fault("cancel", "acted", "5"),),
 )  # fmt: skip
 
+BUSY_LIMIT = Program(
+    0,
+    (
+        Node(1, "child", kind="undo", parts=(
+            Node(2, "step", limit="narrow", undo=True), Node(3, "step", seconds=1, raises=True),
+        )),
+        Node(4, "child", (Node(5, "sleep", seconds=0.5), Node(6, "step", seconds=2, limit="narrow"))),
+    ),
+)  # fmt: skip
+
+LATE_START = Program(
+    0,
+    (Node(1, "child", (Node(2, "timeout", (Node(3, "step", seconds=2),), seconds=3),)),),
+    (Fault("stop", "acted", "3", seconds=8),),
+    latency=0.002,
+)  # fmt: skip
+
 RULES = {
     "a parent waits for a child that undoes": Rule(
         start_children_as_plain, "closed_blocks hook_is_last", 415
@@ -353,7 +376,9 @@ RULES = {
     "an operator skips only one undo": Rule(
         replaces(repairs, "skip", drop_undos), "all_undone", SKIPPED_UNDO
     ),
-    "an undo keeps to the limit": Rule(returns(unwinding, "limit_of"), "limits", 172),
+    "an undo keeps to the limit": Rule(
+        returns(unwinding, "limit_of"), "limits", BUSY_LIMIT
+    ),
     "an undo keeps to the timeout": Rule(undo_without_a_timeout, "limits", 5),
     "a cancel waits for a final step": Rule(
         replaces(TaskRecord, "is_undoing", property(undo_beside_final_steps)),
@@ -393,7 +418,7 @@ RULES = {
         returns_later(TakingWaits, "try_to_keep", True), "facts", 56
     ),
     "no try begins after its deadline": Rule(
-        returns(PassedDeadlines, "add"), "deadlines", 42
+        returns(PassedDeadlines, "add"), "deadlines", LATE_START
     ),
 }
 

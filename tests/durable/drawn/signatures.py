@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 FIRST = "customer cents"
 
-SWAPS = ("cents customer", "customer amount")
+SWAPS = ("cents customer", "customer amount /")
 """Changes that need no further deploy, and can be rolled back."""
 
 ADDITIONS = ("customer cents fee=0", "customer fee=0 cents=0")
@@ -19,7 +19,13 @@ ADDITIONS = ("customer cents fee=0", "customer fee=0 cents=0")
 REMOVALS = ("cents", "customer", "cents fee=0", "amount customer")
 """Changes under which stored work may wait for `MENDED`."""
 
-MENDED = "customer=0 cents=0 amount=0 fee=0"
+REPLACEMENTS = ("customer euros", "customer amount", "customer _cents")
+"""New names without a `/`. Nobody can tell which is a rename, so stored work waits, too."""
+
+MENDED = "customer=0 cents=0 amount=0 fee=0 euros=0 _cents=0"
+
+PRICED = f"{FIRST} price"
+"""Of steps that get the `price` of their release."""
 
 MEANINGS = {"amount": "cents"}
 """The parameters that a deploy has renamed."""
@@ -30,6 +36,13 @@ class Release(NamedTuple):
     """Also those of a child's undo."""
     of_steps: str = ""
     """Also those of a step's undo."""
+    price: int = 0
+    undos: str = "undo"
+    """The functions that it has for the undos of steps. A new step gets the first."""
+
+    @property
+    def lists(self):
+        return self.of_sagas, self.of_steps
 
 
 def meanings(parameters):
@@ -37,7 +50,7 @@ def meanings(parameters):
 
 
 def _names(parameters):
-    return [word.partition("=")[0] for word in parameters.split()]
+    return [word.partition("=")[0] for word in parameters.split() if word != "/"]
 
 
 def arguments_of(order):
@@ -56,7 +69,7 @@ def taking(parameters, leading, returns):
     def decorate(method):
         own = [word.partition(":")[0] for word in leading.split(", ")]
         typed = [w.replace("=", ": int = ") for w in parameters.split()]
-        typed = [w if "=" in w else f"{w}: int" for w in typed]
+        typed = [w if "=" in w or w == "/" else f"{w}: int" for w in typed]
         given = ", ".join(_names(parameters))
         source = (
             f"async def {method.__name__}({', '.join([leading, *typed])}) -> {returns}:\n"

@@ -146,7 +146,11 @@ def facts_win(journal):
 def prompt(journal):
     """Before the first fault, a wait ends soon after its time or its fact."""
     calm_until = min(
-        (e.time for e in journal.all("fault") + journal.all("bug")), default=inf
+        (
+            e.time
+            for e in journal.all("fault") + journal.all("bug") + journal.all("log")
+        ),
+        default=inf,
     )
     for end in journal.all("stored"):
         node, reached = (
@@ -167,7 +171,9 @@ def waste(journal):
     """Only a fault repeats a try that has not failed, and each fault only a few times."""
     kinds = [entry.value.partition(" of ")[0] for entry in journal.all("fault")]
     allowed = 1 + sum(REPEATS.get(kind, 2) for kind in kinds)
-    allowed += len(journal.all("met bug"))  # each cancels the other branches
+    allowed += len(
+        journal.all("met bug") + journal.all("stopped")
+    )  # each cancels the other branches
     for name in journal.names("step"):
         node = journal.program.node(name)
         ends = Counter(entry.value for entry in journal.all("ended", name))

@@ -227,6 +227,9 @@ class StormWorld(world.World):
         await self.weather.overload.play()
         self.note("mended")
 
+    def hosts(self):
+        return [self.sim.nodes[host] for host in self.weather.free]
+
     def _callers(self):
         return self.weather.clients.values()
 

@@ -94,9 +94,6 @@ class Storms(Comparison):
         failures = self.judge(program, play(program))
         return program, [failure for failure in failures if _counts(failure.law)]
 
-    def summary(self):
-        return "no storm plays on a release"
-
 
 def _counts(law):
     return STRICT or (PROMISES[law] and not isinstance(law, Stricter))

@@ -10,7 +10,7 @@ from tests.marks import schedule_seeds
 from tests.promises import STRICT, judge
 from tests.releases import LATEST
 
-from . import order_rules, rules, step_rules
+from . import mistakes, order_rules, rules, step_rules, stop_rules
 from .audit import violations
 from .comparison import Comparison
 from .laws import LAWS
@@ -18,6 +18,7 @@ from .ledger import LEDGER_LAWS, is_order
 from .orders import THEMES, draw_orders, theme_of
 from .programs import Fault, Node, Program
 from .promised import PROMISES
+from .stop_laws import STOP_LAWS
 from .storm_laws import STORM_LAWS
 from .storms import Storms
 from .undo_laws import UNDO_LAWS
@@ -26,7 +27,7 @@ from .world import play
 SEEDS = 2 if STRICT else 12
 """How many programs a seed of the test stands for. `bin/explore` plays more."""
 
-RULES = rules.RULES | step_rules.RULES
+RULES = rules.RULES | step_rules.RULES | stop_rules.RULES
 
 
 def check(comparison, seed, module="comparison"):
@@ -63,6 +64,11 @@ def test_drawn_orders_keep_the_laws(sim_seed):
         check(Comparison(play, family="orders"), seed)
 
 
+def test_drawn_mistakes_keep_the_laws(sim_seed):
+    for seed in schedule_seeds(sim_seed, len(mistakes.THEMES) * (1 if STRICT else 4)):
+        check(Comparison(play, family="mistakes"), seed)
+
+
 def test_the_ledger_judges_each_drawn_order():
     for seed in range(20):
         assert theme_of(seed) == "trees" or all(map(is_order, draw_orders(seed).roots))
@@ -92,7 +98,7 @@ def test_the_comparison_notices_a_further_commit():
 
 
 def test_each_law_has_its_promises():
-    laws = LAWS + UNDO_LAWS + LEDGER_LAWS + STORM_LAWS
+    laws = LAWS + UNDO_LAWS + LEDGER_LAWS + STOP_LAWS + STORM_LAWS
     assert {law.__name__ for law in laws} <= PROMISES.keys()
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from itertools import pairwise, permutations
 
 from .laws import DEEDS, MOMENT, request_time
-from .programs import is_inside
+from .programs import BRANCHING, is_inside
+from .tails import may_be_in_tail
 
 LAST_TRY = 60.0
 """Seconds that the manual gives a cancelled try with an undo."""
@@ -17,6 +18,8 @@ class Undoing:
     Attributes:
         names: The steps and children with an undo that it has reached.
         finals: Its final steps and children that it has reached.
+        unsaid: Its children whose own final steps have acted, and of which it has not said
+            whether they are final. Until it does, they count as such.
         requests: How often an operator has cancelled it. Each time may skip one thing.
     """
 
@@ -27,6 +30,10 @@ class Undoing:
         self.verbs = [n for n in reached if self.node(n).form in ("step", "child")]
         self.names = [name for name in self.verbs if self.node(name).undo]
         self.finals = journal.finals(run)
+        children = (name for name in self.verbs if self.node(name).form == "child")
+        self.unsaid = [
+            n for n in children if journal.is_unsaid(n) and not journal.outcomes(n)
+        ]
         self.requests = len(journal.all("operator", run))
 
     def has_acted(self, name):
@@ -64,6 +71,10 @@ class Undoing:
             if self.has_acted(name)
             or self.has_returned(name)
             or any(each.ended.value != "refused" for each in self.journal.tries(name))
+        ] + [
+            n
+            for n in self.unsaid
+            if not (self.requests or self.journal.all("stopped", n))
         ]
 
     def has_returned(self, name):
@@ -78,7 +89,7 @@ class Undoing:
             for name in self.finals
             if self.requests or self.journal.begin_of(name)
             if not self.is_spared(name)
-        ]
+        ] + self.unsaid
 
     def must_stay(self, name):
         if self.outcome == "done":
@@ -92,7 +103,12 @@ class Undoing:
         if self.outcome == "done":
             return self.has_got(name)
         got, journal = self.journal.first("returned", name), self.journal
-        begins = (journal.begin_of(final) for final in self.possible_finals())
+        begins = (
+            journal.first("hook", final)
+            if final in self.unsaid
+            else journal.begin_of(final)
+            for final in self.possible_finals()
+        )
         # A step finishes a moment before the method gets its result.
         ends = [e for e in journal.all("ended", name) if e.value == "returned"]
         end = got and (ends or journal.all("hook", name) or [got])[-1]
@@ -210,7 +226,7 @@ def tries_finish(saga):
 
 
 def cancel_stops(saga):
-    """After a cancel no try begins, but while it waits for a final step; then no final one."""
+    """After a cancel no try begins, but while it waits for a final step or its tail; then no final one."""
     journal = saga.journal
     for cancel in journal.all("cancelled", saga.run)[:1]:
         for entry in journal.all("began"):
@@ -224,7 +240,9 @@ def cancel_stops(saga):
                 may_be_marked = is_prompt or journal.is_disturbed(reached, first)
                 if not (reached.time <= cancel.time and may_be_marked):
                     yield f"the final step {entry.name} began after the cancel"
-            elif not journal.is_final_pending(entry):
+            elif not (
+                journal.is_final_pending(entry) or may_be_in_tail(journal, entry)
+            ):
                 yield f"{entry.name} began after the cancel"
 
 
@@ -237,7 +255,7 @@ def finals_end(saga):
         if ends and not ({"returned", "refused"} & {*ends} or is_used_up):
             yield f"the final step {name} is given up after the tries {ends}"
     sure, possible = saga.sure_finals(), saga.possible_finals()
-    returned = {*filter(saga.has_returned, saga.finals)}
+    returned = {*filter(saga.has_returned, saga.finals + saga.unsaid)}
     is_right = {
         None: not sure,
         "done": returned & {*possible} and returned >= {*sure},
@@ -254,7 +272,7 @@ def finals_return(saga):
     for name in saga.finals if not is_cancelled else ():
         blocks = [b for b in program.blocks_around(name) if is_inside(b, saga.run)]
         forms = {saga.node(block).form for block in blocks}
-        has_rivals = forms & {"race", "first", "group", "gather", "pool"}
+        has_rivals = forms & {*BRANCHING}
         if journal.begin_of(name) and not (journal.outcomes(name) or has_rivals):
             yield f"the method has not got the outcome of the final step {name}"
 

@@ -1,0 +1,167 @@
+"""The laws of the rules that make a saga stuck, or hold a step.
+
+Each stop comes just where its rule says. That it loses nothing is left to all other laws, which
+judge the program after `on_call.py` has corrected it.
+"""
+
+from __future__ import annotations
+
+from itertools import combinations
+
+from .laws import awaited
+from .programs import BRANCHING, VERBS, is_inside
+from .tails import blocks_of, is_stop, is_timed, is_unclear, tail_verbs
+
+
+def stops_are_due(journal):
+    """Nothing is stuck or held without the reason that its error gives."""
+    for stop in journal.all("stopped"):
+        if not _REASONS[stop.value](journal, stop):
+            yield f"the rule {stop.value!r} has stopped {stop.name} without its reason"
+
+
+def _follows_final(journal, stop):
+    program = journal.program
+    return not program.runs_around(stop.run) and any(
+        is_unclear(journal, reached, final)
+        or blocks_of(program, final, BRANCHING)
+        or any(map(journal.leaves_branches, journal.names("gather")))
+        for reached, final in tail_verbs(journal)
+        if reached.name == stop.name
+    )
+
+
+def _is_in_cycle(journal, stop):
+    program, line = journal.program, journal.program.entity_of(stop.run)
+    is_awaited = any(
+        program.entity_of(r) == line for r in awaited(journal, stop.run, stop)
+    )
+    return is_awaited and not (
+        program.is_reentrant or _is_blank(journal, stop.run, stop)
+    )
+
+
+def _is_blank(journal, run, now):
+    """Return whether a run has only slept, and started one child."""
+    reached = {e.name for e in journal.all("reached") if e.run == run and e.at < now.at}
+    forms = [journal.program.node(name).form for name in reached]
+    return [
+        form for form in forms if form in (*VERBS, "timeout") and form != "sleep"
+    ] == ["child"]
+
+
+def _values(journal, event, name):
+    return {entry.value for entry in journal.all(event, name)}
+
+
+_REASONS = {
+    "argument": lambda j, stop: j.program.node(stop.name).changes == "record",
+    "price": lambda j, stop: len(_values(j, "gives", stop.name)) > 1,
+    "function": lambda j, _: any(one.undos == "refund" for one in j.program.releases),
+    "child": lambda j, stop: j.is_unsaid(stop.name),
+    "tail": _follows_final,
+    "cycle": _is_in_cycle,
+    "timer": lambda j, stop: any(is_inside(n, stop.run) for n in j.names("nap")),
+}
+
+
+def _is_decided(journal, reached):
+    """Return whether a correction or an operator may have ended the tail before a verb."""
+    return journal.all("stopped", reached.name) or journal.all("operator", reached.run)
+
+
+def unclear_tails_stop(journal):
+    """What a cancel may or may not wait for after a final step never begins, but in a child."""
+    for reached, final in tail_verbs(journal):
+        is_root = not journal.program.runs_around(reached.run)
+        is_refused = is_root and is_unclear(journal, reached, final)
+        has_passed = journal.begin_of(reached.name) or journal.outcomes(reached.name)
+        if is_refused and has_passed and not _is_decided(journal, reached):
+            yield f"{reached.name} has followed the final step {final.name}"
+
+
+def tails_finish(journal):
+    """A final step that has returned is followed by its whole tail, whatever cancels it.
+
+    The deadline of a new `run.timeout` must be able to expire, even while its saga is stuck.
+    """
+    program = journal.program
+    for reached, final in tail_verbs(journal):
+        is_root = not program.runs_around(reached.run)
+        is_beside = blocks_of(program, final, BRANCHING)
+        is_due = is_root or not (is_beside or is_unclear(journal, reached, final))
+        is_chosen = _is_decided(journal, reached) or is_timed(program, reached, final)
+        if is_due and not (is_chosen or journal.outcomes(reached.name)):
+            yield f"{reached.name} is skipped after the final step {final.name}"
+
+
+def unsaid_children_stop(journal):
+    """A saga with undos gets no outcome of a child whose final step has acted, until it says more."""
+    program = journal.program
+    for name in journal.names("child"):
+        has_undos = program.node(program.runs_around(name)[0]).kind == "undo"
+        has_passed = has_undos and journal.outcomes(name)
+        if has_passed and journal.is_unsaid(name) and not is_stop(journal, name):
+            yield f"the final step in {name} has not stopped its parent"
+
+
+def arguments_are_copies(journal):
+    """Neither the method nor a later try sees what a try has changed in its arguments.
+
+    A try that has changed its record is held.
+    """
+    for end in journal.all("ended"):
+        is_chosen = journal.may_be_cancelled(end.run) or journal.is_disturbed(end, end)
+        if end.value == "changed" and not (
+            journal.all("stopped", end.name) or is_chosen
+        ):
+            yield f"{end.name} has changed its record, and is not held"
+    for entry in journal.all("read"):
+        if entry.value:
+            yield f"{entry.name} has seen the change {entry.value}"
+
+
+def undos_keep_their_values(journal):
+    """An undo has the function and the price of its step's last try. If the tries differ, it is held."""
+    for undo in journal.all("undo is"):
+        tries = journal.all("priced", undo.name)
+        is_held = any(stop.at < undo.at for stop in journal.all("stopped", undo.name))
+        if tries and journal.outcomes(undo.name) and undo.value != tries[-1].value:
+            yield f"the undo of {undo.name} has got {undo.value}, not {tries[-1].value}"
+        prices = {entry.value[1] for entry in tries} | {undo.value[1]}
+        if len(prices) > 1 and not is_held:
+            yield f"the undo of {undo.name} has run unasked after the prices {prices}"
+
+
+def overlaps_are_requested(journal):
+    """Without `reentrant=True`, no run begins beside an earlier one that could lose an update.
+
+    A child passes only its ancestor, a run that has done nothing else, or one that is retried.
+    """
+    program = journal.program
+    runs = [run for run in journal.runs() if program.node(run).queue]
+    for earlier, later in combinations(() if program.is_reentrant else runs, 2):
+        hook, begin = journal.first("hook", earlier), journal.begin_of(later)
+        if program.entity_of(earlier) != program.entity_of(later) or (
+            hook and hook.at < begin.at
+        ):
+            continue
+        is_retried = any(entry.at < begin.at for entry in journal.all("retry", earlier))
+        if not (
+            is_inside(later, earlier)
+            or is_retried
+            or _is_blank(journal, earlier, begin)
+        ):
+            yield f"{later} has passed {earlier} unasked"
+
+
+def timers_stop(journal):
+    """A saga does not get past a timer of the loop outside of its steps."""
+    for entry in journal.all("overslept"):
+        yield f"{entry.name} has waited by a timer that no replay knows"
+
+
+STOP_LAWS = (
+    stops_are_due, unclear_tails_stop, tails_finish, unsaid_children_stop, arguments_are_copies,
+    undos_keep_their_values, overlaps_are_requested, timers_stop,
+)  # fmt: skip
