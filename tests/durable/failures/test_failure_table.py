@@ -50,7 +50,7 @@ TABLE = {
     "saga": (1, WAITS, WAITS, WAITS, Held(5), WAITS, WAITS),
     "saga with attempts": (1, WAITS, WAITS, WAITS, 5, WAITS, WAITS),
     "hook": (WAITS, WAITS, WAITS, WAITS, Held(5), WAITS, WAITS),
-    "durable task": (1, 1, 1, 1, 5, WAITS, WAITS),
+    "durable task": (1, 1, 1, 1, Held(5), WAITS, WAITS),
 }
 CELLS = [
     (work, cause, cell)

@@ -28,7 +28,7 @@ class Jobs(Release):
             async def flow(self, run) -> None:
                 await script(self.key, run)
 
-            @task(durable=True, public=True)
+            @task(durable=True, public=True, attempts=5)
             async def plain(self, run) -> None:
                 await script(self.key, run)
 

@@ -44,7 +44,7 @@ class Mill(Release):
                 await mill.kill()
                 mill.seen.append("refund")
 
-            @task(durable=True, public=True)
+            @task(durable=True, public=True, attempts=5)
             async def plain(self, run) -> None:
                 await script(self, run)
 

@@ -51,7 +51,7 @@ async def test_a_task_has_five_attempts(sim, deaths):
         if run.attempt <= deaths:
             await trio.sleep_forever()
 
-    await (saga := Saga(script)).start(sim)
+    await (saga := Saga(script, attempts=5)).start(sim)
     for n in range(1, deaths + 1):
         await trio.sleep(0.5)
         while len(saga.attempts) < n:

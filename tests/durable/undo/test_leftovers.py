@@ -3,7 +3,6 @@
 import json
 import logging
 from contextlib import suppress
-from functools import partial
 
 import pytest
 import trio
@@ -38,10 +37,8 @@ class Shop:
                     await self.checkout[f"k{n}"].start()
 
             @call
-            def remove(self, refuses: bool = False) -> None:
-                self.delete()
-                if refuses:
-                    raise Rejected("no")
+            def remove(self) -> None:
+                self.state = 1
 
             @saga(undo=True)
             async def checkout(self, run) -> None:
@@ -157,7 +154,7 @@ async def test_each_skipped_undo_is_named(sim, loop, caplog):
 
 
 @Promise("leftover-steps-logged")
-@pytest.mark.parametrize("way", ["delete", "erase", "cancel without its saga"])
+@pytest.mark.parametrize("way", ["erase", "cancel without its saga"])
 @once
 async def test_each_dropped_undo_is_named(sim, way, caplog):
     class Without(clusterkit.DurableEntity[int], kind="leftover"):
@@ -169,9 +166,7 @@ async def test_each_dropped_undo_is_named(sim, way, caplog):
         shop.node = await sim.start("b", entities=[Without], store="db")
         await shop.cancel_all()
     for key in shop.keys:
-        if way == "delete":
-            await shop.call(key, "remove")
-        elif way == "erase":
+        if way == "erase":
             await shop.node.erase(shop.cls, key)
     assert len(shop.acts) == 24
     assert named(caplog, "undos_dropped") == (BOOKED, shop.acts)
@@ -188,28 +183,48 @@ async def test_an_erasure_names_them_on_each_engine(store_url, caplog):
 
 
 @Promise("leftover-steps-logged")
-@pytest.mark.parametrize("way", ["delete", "erase"])
 @once
-async def test_a_removal_amid_a_final_step_names_it_and_no_undo(sim, way, caplog):
+async def test_an_erasure_amid_a_final_step_names_it_and_no_undo(sim, caplog):
     async def script(order, run):
         await run.step("charge", order.act, undo=order.revert)
         await run.step("ship", order.act_unheard, final=True)
 
     await (shop := Shop(script)).place(sim)
-    erase = partial(shop.node.erase, shop.cls, "o0")
-    await (erase() if way == "erase" else shop.call("o0", "remove"))
+    await shop.node.erase(shop.cls, "o0")
     assert named(caplog, "final_step_unknown")[0] == {"ship"}
     assert [line.get("step") for line in lines(caplog, "undos_dropped")] == [None]
 
 
+def book_and_delete(afterwards=lambda: None):
+    """Return a script that deletes its order once `remove` was called."""
+
+    async def script(order, run):
+        def forget() -> None:
+            order.delete()
+            afterwards()
+
+        for name in "flight", "hotel":
+            await run.step(name, order.act, undo=order.revert)
+        await run.until("removed", lambda: order.state)
+        await run.update("forget", forget)
+
+    return script
+
+
+@pytest.mark.parametrize("cause", ["error", "full store"])
 @once
-async def test_a_deletion_that_is_not_committed_drops_nothing(sim, caplog):
-    await (shop := Shop(book_and_wait)).place(sim)
-    with pytest.raises(Rejected):
-        await shop.call("o0", "remove", True)
-    shop.store.fill()
-    with pytest.raises(ClusterError):
-        await shop.call("o0", "remove")
+async def test_a_deletion_that_is_not_committed_drops_nothing(sim, caplog, cause):
+    def fail():
+        tries.append(cause)
+        if cause == "error":
+            raise Rejected("no")
+        shop.store.fill()
+
+    tries = []
+    await (shop := Shop(book_and_delete(fail))).place(sim)
+    await shop.call("o0", "remove")
+    await trio.sleep(3)
+    assert tries
     assert not lines(caplog, "undos_dropped")
 
 
@@ -225,12 +240,15 @@ async def test_a_commit_whose_answer_is_lost_names_them_too(
             shop.store.lose_answers(1)
         return result
 
-    await (shop := Shop(book_and_wait)).place(sim)
+    await (shop := Shop(book_and_delete())).place(sim)
     commit = shop.store._commit
     monkeypatch.setattr(shop.store, "_commit", commit_unheard)
-    erase = partial(shop.node.erase, shop.cls, "o0")
-    with pytest.raises(ClusterError):
-        await (erase() if way == "erase" else shop.call("o0", "remove"))
+    if way == "erase":
+        with pytest.raises(ClusterError):
+            await shop.node.erase(shop.cls, "o0")
+    else:
+        await shop.call("o0", "remove")
+        await until(lambda: lines(caplog, "undos_dropped"))
     assert not shop.store.execute("select 1 from ck_task")
     assert named(caplog, "undos_dropped") == (BOOKED, shop.acts)
     assert {line["outcome"] for line in lines(caplog, "undos_dropped")} == {"unknown"}

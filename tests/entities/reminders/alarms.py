@@ -97,7 +97,11 @@ class World:
 
     async def all_handled(self, seconds=200):
         with trio.fail_after(seconds):
-            while self.store.execute("select 1 from ck_reminder limit 1"):
+            # The key of a mark ends with a line feed.
+            query = (
+                "select 1 from ck_reminder where substr(key, -1) <> char(10) limit 1"
+            )
+            while self.store.execute(query):
                 await trio.sleep(0.25)
 
 

@@ -114,8 +114,9 @@ def schedules(then):
     times = st.integers(0, 2**55)
     crons = st.sampled_from(["", "UTC 0 8 * * *"])
     stamps = st.integers(-(2**55), 2**58 - 1)
+    failures, has_mark = st.integers(0, 15), st.sampled_from([False])
     return st.builds(
-        Schedule, times, times, stamps, st.integers(0, 15), times, crons, then
+        Schedule, times, times, stamps, failures, times, crons, then, has_mark
     )
 
 

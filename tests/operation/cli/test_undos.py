@@ -11,6 +11,7 @@ import trio
 from clusterkit import Config, DurableEntity, Rejected, Undo, call, saga
 from clusterkit.cli.entity import check as command, question
 from clusterkit.composition.commands.tasks import TasksCommand
+from clusterkit.errors import RemoteFault
 from clusterkit.inspection.activity import MAX_ROWS
 from clusterkit.sagas.task_outcome import LAST_STEPS
 from tests.durable.inspection.repairs import TOOL
@@ -293,24 +294,18 @@ async def stored(foo, *tables):
     return repr([[bytes(c) if type(c) is memoryview else c for c in r] for r in rows])
 
 
-@pytest.mark.parametrize(
-    ("engine", "way"), [("postgres", "erase"), ("sqlite", "delete")]
-)
-async def test_undos_leave_the_store_with_their_entity(foo, caplog, way):
+@pytest.mark.parametrize("engine", ["postgres", "sqlite"])
+async def test_undos_leave_the_store_with_their_entity(foo, caplog):
     await begin(foo, "parent", "part")
     await at_step(foo, "child", "verdict")
     assert CARD in await stored(foo, "answer")
-    if way == "erase":
-        await foo.erase(Trip, "parent")
-    else:
+    with pytest.raises(RemoteFault, match="has steps to undo"):
         await foo.entity(Trip, "parent").call(Trip.remove)
+    await foo.erase(Trip, "parent")
     await ended(foo)
     assert CARD not in await stored(foo, "answer", "task", "post", "task_outcome")
     dropped = {record.fields["entity"] for record in events(caplog, "undos_dropped")}
-    if way == "erase":
-        assert (dropped, UNDONE) == ({"trip/parent", "trip/child"}, {})
-    else:
-        assert (dropped, UNDONE) == ({"trip/parent"}, {"child": [0]})
+    assert (dropped, UNDONE) == ({"trip/parent", "trip/child"}, {})
 
 
 async def test_the_erasure_of_a_child_takes_its_error_from_its_parent(foo):
