@@ -80,6 +80,18 @@ class SeenStep(NamedTuple):
         return self.header.began if self.header else 0, self.name
 
 
+def needs_decision(step: rows.Step) -> bool:
+    """Return whether a retry of a held step accepts a risk that only an operator can judge.
+
+    That is so for a deadlock, and for an undo whose step has had different values.
+    """
+    return (
+        step.is_failing
+        and step.is_held
+        and bool(step.notes.child or step.notes.changed)
+    )
+
+
 def state_of(stored: str, steps: Sequence[SeenStep], *, has_begun: bool) -> str:
     """Return the state of a task. Its most urgent step decides, unless the task is ending.
 

@@ -155,7 +155,7 @@ groups:
         expr: max by (job, kind) (max_over_time(clusterkit_tasks_stuck[5m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "A task of {{ $labels.kind }} is stuck; see cluster-cli tasks --failed, then tasks retry."
+          summary: "A task of {{ $labels.kind }} is stuck or held; cluster-cli tasks --failed shows its error."
       # The tries of a step are up to an hour apart.
       - alert: ClusterkitStepFailing
         expr: sum by (job, kind, task) (increase(clusterkit_step_stuck_retries_total[75m])) > 0

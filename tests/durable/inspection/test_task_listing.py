@@ -154,7 +154,7 @@ ENDED = {"seconds": 1.235}
     [
         ("open", 0, "waiting", OPEN | EARLIER),
         ("open", 9 * SECOND, "retrying", OPEN | ERROR | {"next_try": second(9)}),
-        ("open", HELD.retry, "held", OPEN | ERROR),
+        ("open", HELD.retry, "held", OPEN | ERROR | {"needs_decision": True}),
         ("done", 9 * SECOND, "done", ENDED | ERROR | EARLIER),
         ("timed out", 0, "timed_out", ENDED | ERROR | EARLIER),
         ("failed", 0, "failed", ENDED | ERROR),

@@ -136,6 +136,7 @@ async def by_trio_sleep(function, seconds):
 @pytest.mark.parametrize(
     "form", [by_timeout, by_wait_for, by_wait_timeout, by_scope, by_trio_sleep]
 )
+@pytest.mark.usefixtures("older_runs")
 @once
 async def test_no_fact_is_lost_to_a_timer_of_the_loop(sim, form, caplog):
     loop = "trio" if form in (by_scope, by_trio_sleep) else "asyncio"

@@ -279,7 +279,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: critical, job: clusterkit, kind: order}
-            exp_annotations: {summary: "A task of order is stuck; see cluster-cli tasks --failed, then tasks retry."}
+            exp_annotations: {summary: "A task of order is stuck or held; cluster-cli tasks --failed shows its error."}
       - {alertname: ClusterkitTaskStuck, eval_time: 40m}
   - interval: 1m
     input_series:
