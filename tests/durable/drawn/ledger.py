@@ -103,9 +103,11 @@ class Ledger:
         )
 
     def _is_past_tail(self, parts):
-        """Return whether a cancel may take effect before the last of these parts."""
+        """Return whether a run may end before the last of these parts."""
         after = [*dropwhile(lambda part: not part.final, parts)][1:]
-        return any(
+        has_given_up = any(part.final and part.raises for part in parts[:-1])
+        has_given_up |= any(part.raises for part in after[:-1])
+        return has_given_up or any(
             self._is_overridden
             or part.id in self._ends
             or part.undo

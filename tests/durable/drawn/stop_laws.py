@@ -10,7 +10,7 @@ from itertools import combinations
 
 from .laws import awaited
 from .programs import BRANCHING, VERBS, is_inside
-from .tails import blocks_of, is_stop, is_timed, is_unclear, tail_verbs
+from .tails import blocks_of, is_ordered, is_stop, is_timed, is_unclear, tail_verbs
 
 
 def stops_are_due(journal):
@@ -22,10 +22,15 @@ def stops_are_due(journal):
 
 def _follows_final(journal, stop):
     program = journal.program
+    may_have_stragglers = program.loop == "asyncio" and any(
+        program.runs_around(block)[0] == stop.run
+        for block in journal.names("first") + journal.names("gather")
+        if program.node(block).form == "first" or journal.leaves_branches(block)
+    )
     return not program.runs_around(stop.run) and any(
         is_unclear(journal, reached, final)
         or blocks_of(program, final, BRANCHING)
-        or any(map(journal.leaves_branches, journal.names("gather")))
+        or may_have_stragglers
         for reached, final in tail_verbs(journal)
         if reached.name == stop.name
     )
@@ -66,8 +71,17 @@ _REASONS = {
 
 
 def _is_decided(journal, reached):
-    """Return whether a correction or an operator may have ended the tail before a verb."""
-    return journal.all("stopped", reached.name) or journal.all("operator", reached.run)
+    """Return whether a correction, an operator or another branch may have ended a verb's tail."""
+    name, last = reached.name, journal.all("reached", reached.name)[-1]
+    stops = [
+        e for e in journal.all("returned") if e.start == last.start and e.at < last.at
+    ]
+    stops = [e for e in stops if is_stop(journal, e.name)] + journal.stops("tail")
+    return journal.all("operator", reached.run) or any(
+        one.name == name or not is_ordered(journal.program, one.name, name)
+        for one in stops
+        if one.run == reached.run
+    )
 
 
 def unclear_tails_stop(journal):
