@@ -280,6 +280,16 @@ async def test_a_new_deadline_expires_but_a_cancel_waits_until_then(sim, loop):
     assert await ended(trip) == ("cancelled", ["ship"])
 
 
+async def restart_with(trip, **notes):
+    """Change the notes of `ship` to those that release 0.11.0 would leave."""
+    await trip.sim.crash("a")
+    [(row, data)] = trip.rows("select id, data from ck_answer where id like '%ship'")
+    changed = parse_step(data).noted(**notes).encode()
+    assert changed != data
+    trip.rows(f"update ck_answer set data = x'{changed.hex()}' where id = '{row}'")
+    trip.node = await trip.sim.restart("a")
+
+
 @Promise("cancel-waits-for-plain-steps")
 @once
 async def test_a_replay_protects_the_step_after_one_that_an_older_host_has_run(sim):
@@ -287,12 +297,7 @@ async def test_a_replay_protects_the_step_after_one_that_an_older_host_has_run(s
     trip.troubles["capture"] = [20, 20]
     await trip.begin(pay)
     await trio.sleep(1)
-    await sim.crash("a")
-    [(row, data)] = trip.rows("select id, data from ck_answer where id like '%ship'")
-    older = parse_step(data).noted(runs_on=None).encode()
-    assert older != data
-    sim.store("db").execute("update ck_answer set data = ? where id = ?", (older, row))
-    trip.node = await sim.restart("a")
+    await restart_with(trip, runs_on=None)
     await cancel_at(trip, 15)
     assert await ended(trip) == ("cancelled", PAID)
 
@@ -314,10 +319,6 @@ async def test_a_note_that_a_rollback_has_left_defers_no_cancel(sim, has_begun_t
         await cancel_at(trip, 0)
         await trio.sleep(0.5)
         trip.script = None  # the undos need no replay
-    await sim.crash("a")
-    [(row, data)] = trip.rows("select id, data from ck_answer where id like '%ship'")
-    left = parse_step(data).noted(runs_on=True).encode()
-    sim.store("db").execute("update ck_answer set data = ? where id = ?", (left, row))
-    trip.node = await sim.restart("a")
+    await restart_with(trip, runs_on=True)
     await cancel_at(trip, 0)
     assert await ended(trip) == ("cancelled", [*PAID, "gift", "-gift"])
