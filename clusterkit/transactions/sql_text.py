@@ -9,7 +9,7 @@ from clusterkit.errors import ConfigError
 
 MUST_NOT_COMMIT: Final = (
     "a function that ExactlyOnce runs must not commit, so its SQL was rolled back; call "
-    "flush() instead, or nothing"
+    "flush() instead, or nothing. On SQLite, use execute() in place of executescript()"
 )
 MUST_NOT_ROLL_BACK: Final = (
     "a function that ExactlyOnce runs must not roll back; raise an exception of your own "

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio  # noqa: TID251 - the libraries run on it
-from contextlib import closing
+import sqlite3
+from contextlib import AsyncExitStack, closing, suppress
 from inspect import isawaitable
 
 import psycopg
@@ -13,7 +14,14 @@ from psycopg import rows
 from clusterkit import aio, blocking
 from clusterkit.errors import ConfigError
 from tests.durable.transactions.databases import Basket, Database
-from tests.durable.transactions.shops import LIBRARIES, POSTGRES, Shop, with_each
+from tests.durable.transactions.shops import (
+    LIBRARIES,
+    POSTGRES,
+    SELL,
+    SHORT,
+    Shop,
+    with_each,
+)
 from tests.promises import Promise
 
 
@@ -205,36 +213,72 @@ def test_a_post_works_under_each_setting_or_names_the_remedy(request):
     assert database.items() == [1, 2, 3, 4]
 
 
-def early_commits(caplog):
-    return [
-        r.fields["id"]
-        for r in caplog.records
-        if getattr(r, "event", "") == "once_committed_early"
-    ]
+def driver_of(db):
+    if hasattr(db, "sync_session"):
+        db = db.sync_session.get_transaction()._connections.copy().popitem()[1][0]
+    return db.connection.driver_connection
 
 
 @Promise("sql-commits-once")
-@pytest.mark.parametrize("shop", ["engine-pysqlite"], indirect=True)
-def test_a_commit_on_the_driver_of_sqlite_is_logged_and_not_repeated(shop, caplog):
-    ends = {
-        "nothing": lambda db: None,
-        "open savepoint": lambda db: db.begin_nested(),
-        "commit": lambda db: db.connection.commit(),
-        "script": lambda db: db.connection.executescript("select 1"),
-        "more": lambda db: (
-            db.connection.commit(),
-            shop.run(db, "delete from stock where 0"),
-        ),
-    }
+@with_each(SHORT)
+async def test_a_commit_on_the_driver_of_sqlite_is_refused(shop):
+    def caught(db):
+        async def wait(result):
+            with suppress(sqlite3.Error):
+                await result
 
-    async def main():
-        async with shop.open() as once:
-            for key in 2 * [*ends]:
-                await once(key, shop.selling(ends[key]))
+        with suppress(sqlite3.Error):
+            return wait(driver_of(db).commit())
 
-    asyncio.run(main())
-    assert shop.stock == 10 - len(ends)
-    assert early_commits(caplog) == ["commit", "script", "more"]
+    async with shop.open() as once:
+        for end in (
+            lambda db: driver_of(db).commit(),
+            lambda db: driver_of(db).executescript(SELL),
+            lambda db: driver_of(db).execute("end"),
+            caught,
+        ):
+            with pytest.raises(ConfigError, match="in place of executescript"):
+                await once("a", shop.selling(end))
+            assert shop.stock == 10
+        await once("a", shop.selling())
+        await once("b", shop.selling(lambda db: db.begin_nested()))
+    assert shop.stock == 8
+
+
+@with_each(SHORT)
+async def test_the_authorizer_of_the_application_stays_in_force(shop):
+    def forbid(action, *_):
+        return sqlite3.SQLITE_DENY * (action == sqlite3.SQLITE_DROP_TABLE)
+
+    def authorize(connection, _):
+        driver = connection if shop.library == "engine-pysqlite" else None
+        if driver is None:
+            own = connection.driver_connection
+            connection.run_async(
+                lambda _: own._execute(own._conn.set_authorizer, forbid)
+            )
+        else:
+            driver.set_authorizer(forbid)
+
+    from sqlalchemy import event, exc
+
+    async with shop.open(pool_size=1, max_overflow=0) as once:
+        is_async = shop.library.startswith("async")
+        event.listen(
+            shop.db.kw["bind"].sync_engine if is_async else shop.db,
+            "connect",
+            authorize,
+        )
+        await once("a", shop.selling())
+        with pytest.raises(exc.DatabaseError, match="not authorized"):
+            await once("b", sending(shop, "drop table stock"))
+        async with AsyncExitStack() as stack:
+            enter = stack.enter_async_context if is_async else stack.enter_context
+            db = await done(enter(shop.db.begin()))
+            await done(shop.run(db, SELL))
+            with pytest.raises(exc.DatabaseError, match="not authorized"):
+                await done(shop.run(db, "drop table stock"))
+    assert shop.stock == 8
 
 
 @Promise("sql-commits-once")
