@@ -14,6 +14,7 @@ from clusterkit import (
     Rejected,
     call,
 )
+from clusterkit.errors import ConfigError
 from clusterkit.testing import simulated
 from tests.durable.posts.logs import client_of
 from tests.durable.tills import STORE, Till
@@ -113,12 +114,15 @@ async def test_a_post_to_a_kind_with_another_store_is_a_call(sim):
 
 @Promise("post-once")
 @once
-async def test_a_post_with_a_key_takes_effect_once_and_warns(sim, caplog):
+async def test_a_post_with_a_key_raises_and_is_not_sent(sim):
+    async def deed():
+        with pytest.raises(ConfigError, match="leave out idempotent"):
+            await bob.post(Till.add, 5)
+
     a = await host(sim)
     async with client_of(sim, a) as client:
         bob = client.entity(Till, "bob").idempotent("one")
-        assert await paid(a, lambda: bob.post(Till.add, 5)) == [5, 5]
-    assert "post_outside_turn" in caplog.text
+        assert await paid(a, deed) == [0, 0]
 
 
 @once

@@ -3,6 +3,7 @@
 import asyncio  # noqa: TID251
 from functools import partial
 
+import pytest
 import trio
 
 from clusterkit.sagas.concurrency import cancelled_steps
@@ -33,6 +34,7 @@ async def deployed(sim, script, **options):
     return saga
 
 
+@pytest.mark.usefixtures("loop_timers")
 @once
 async def test_they_are_overdue_after_a_minute_until_a_start_cancels_them(sim, caplog):
     async def script(step, run):

@@ -74,6 +74,7 @@ class Payroll(Family):
         await trio.sleep(10)
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("bug-makes-saga-stuck")
 @on_both_loops
 @pytest.mark.parametrize("form", FORMS)
@@ -91,6 +92,7 @@ async def test_no_order_pays_twice_or_ends_with_a_payee_left(sim, form, loop):
     assert bool(payroll.ends) == (first[:limit] == second[:limit])
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("bug-makes-saga-stuck")
 @pytest.mark.parametrize("form", NUMBERED)
 @simulated(seeds=range(3))
@@ -117,6 +119,7 @@ async def test_members_of_an_enum_hide_no_move(sim, base, form):
     assert (payroll.calls, payroll.ends) == ([first], [])
 
 
+@pytest.mark.usefixtures("loop_timers")
 @once
 async def test_a_deploy_may_change_the_items_of_numbered_steps(sim):
     payroll = Payroll("index", "asyncio", [101, 102, 103], 2)
@@ -125,6 +128,7 @@ async def test_a_deploy_may_change_the_items_of_numbered_steps(sim):
     assert (payroll.calls, len(payroll.ends)) == ([101, 102, 203], 1)
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("bug-makes-saga-stuck")
 @pytest.mark.parametrize("mend", ["order", "retry"])
 @once

@@ -13,6 +13,7 @@ from .saga_parts import by_scope, by_shield, by_timeout, by_wait_for, loop_of, t
 from .sagas import Saga, events, once
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("replay-takes-same-path")
 @pytest.mark.parametrize("killed_at", [6, 9], ids=["in the refund", "after it"])
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for, by_scope])
@@ -36,6 +37,7 @@ async def test_an_inner_timeout_does_not_overtake_the_outer_one(sim, limit, kill
     assert saga.calls == ["pack", "refund"]
 
 
+@pytest.mark.usefixtures("loop_timers")
 @pytest.mark.parametrize("outer", [None, 100])
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
@@ -58,6 +60,7 @@ async def test_a_deploy_may_add_a_step_after_a_timeout(sim, limit, outer):
     assert saga.calls == ["added"]
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("replay-takes-same-path")
 @pytest.mark.parametrize("limit", [by_wait_for, by_timeout, by_scope])
 @once
@@ -84,6 +87,7 @@ async def test_no_fallback_of_nested_timeouts_overtakes_the_outermost(sim, limit
     assert saga.calls == ["pack", "refund"]
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("replay-takes-same-path")
 @once
 async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
@@ -102,6 +106,7 @@ async def test_a_timer_that_cancels_nothing_wins_against_several_steps(sim):
     assert len(saga.attempts) > 1
 
 
+@pytest.mark.usefixtures("loop_timers")
 @once
 async def test_a_divergence_beside_a_timer_names_the_remedy(sim, caplog):
     async def deliver(run):
@@ -141,6 +146,7 @@ async def test_a_wait_for_a_step_that_a_deploy_has_removed_trips_no_timeout(sim)
     assert (await saga.end()).result == ["a", "b", "c"]
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("replay-takes-same-path")
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
@@ -167,6 +173,7 @@ async def test_no_branch_begins_a_step_that_a_timeout_has_ruled_out(sim, limit):
     assert saga.calls == ["pack", "refund"]
 
 
+@pytest.mark.usefixtures("loop_timers")
 @pytest.mark.parametrize(
     ("limit", "seconds", "waits"),
     [(by_timeout, 100, 3), (by_scope, 100, 3), (by_timeout, None, 0)],
@@ -255,6 +262,7 @@ async def test_each_outcome_waits_only_for_the_timers_before_it(sim):
     assert [*ends.values()] == pytest.approx([0, 1, 1, 2, 2], abs=0.1)
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("replay-takes-same-path")
 @pytest.mark.parametrize("has_sibling", [False, True])
 @pytest.mark.parametrize("outer", [100, None])

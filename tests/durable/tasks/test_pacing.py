@@ -154,6 +154,7 @@ async def test_a_shutdown_does_not_wait_for_queued_retries(sim, monkeypatch):
         await sim.stop("a")
 
 
+@pytest.mark.usefixtures("loop_timers")
 @on_both_loops
 @once
 async def test_many_children_start_and_are_cancelled_in_batches(sim, loop, monkeypatch):

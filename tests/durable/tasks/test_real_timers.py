@@ -144,3 +144,24 @@ def test_a_timer_belongs_to_its_context_and_an_endless_one_to_none(run_loop, tmp
 
     saga = Saga(script, "asyncio")
     run_loop(main)
+
+
+def test_only_the_sagas_own_timer_makes_it_stuck(run_loop, tmp_path, caplog):
+    async def nap() -> None:
+        await asyncio.sleep(0.01)
+
+    async def script(order, run):
+        async with order.node.lock("one"), run.timeout("limit", 600):
+            await order.node.entity(saga.cls, "other").call(saga.cls.show)
+            await run.step("nap", nap)
+            await run.step("before", saga.effect, "before")
+        await asyncio.wait_for(run.step("under", saga.effect, "under"), 600)
+
+    async def main():
+        async with host(saga, tmp_path / "a.db") as saga.node:
+            await saga.call("begin")
+            await until(lambda: events(caplog, "task_stuck"))
+        assert saga.calls == ["before"]
+
+    saga = Saga(script, "asyncio", is_saga=True)
+    run_loop(main)

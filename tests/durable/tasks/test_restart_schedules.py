@@ -75,6 +75,7 @@ def judge(results, caplog):
             assert "NameError" in record.getMessage()
 
 
+@pytest.mark.usefixtures("loop_timers")
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("loop", ["trio", "asyncio"])
 def test_a_saga_has_the_effects_of_one_run(sim_seed, loop, fault, caplog):
@@ -127,6 +128,7 @@ RULES = {
 """For each rule, the patch that switches it off, and a part, a fault and a seed that show that."""
 
 
+@pytest.mark.usefixtures("loop_timers")
 @pytest.mark.parametrize("name", RULES)
 def test_the_model_notices_a_missing_rule(name, monkeypatch, caplog):
     switch_off, part, fault, seed = RULES[name]

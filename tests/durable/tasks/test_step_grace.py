@@ -141,6 +141,7 @@ async def test_a_lone_host_stores_a_failed_try_and_begins_no_other(sim, loop):
     assert (saga.steps()["fail"].tries, saga.steps()["slow"].status) == (1, "done")
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("replay-takes-same-path")
 @pytest.mark.parametrize("rival", ["timer", "sleep", "until"])
 @pytest.mark.parametrize("has_fallback", [False, True])

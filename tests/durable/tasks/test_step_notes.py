@@ -127,6 +127,7 @@ async def test_a_datetime_and_a_refused_result_are_marked(sim, monkeypatch):
     assert noted(saga, "full") == {"large": True}
 
 
+@pytest.mark.usefixtures("loop_timers")
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
 async def test_a_timeout_is_noted_at_the_step_in_it_and_the_first_after_it(sim, limit):
@@ -211,6 +212,7 @@ async def test_a_plain_task_notes_no_timer_and_a_mistake_is_no_cancellation(sim)
     assert ({*saga.steps()}, noted(saga, "expired")) == ({"a", "rest"}, {})
 
 
+@pytest.mark.usefixtures("loop_timers")
 @pytest.mark.parametrize("limit", [by_timeout, by_scope])
 @once
 async def test_only_a_timeout_that_expires_is_noted_and_also_in_a_branch(sim, limit):

@@ -112,6 +112,7 @@ async def test_a_timeout_comes_at_each_start(sim, limit, verb):
     assert saga.calls == ["fallback"] or limit is by_shield
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("replay-takes-same-path")
 @pytest.mark.parametrize("limit", [by_timeout, by_wait_for])
 @pytest.mark.parametrize("inner", ["sleep", "timeout"])
@@ -176,6 +177,7 @@ async def test_a_cancellation_with_no_step_after_it_outlasts_parking(sim):
     assert (await saga.end()).result == [None, None]
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("stored-work-survives")
 @on_both_loops
 @once
@@ -193,6 +195,7 @@ async def test_a_step_that_a_bug_has_cancelled_runs_after_the_rollback(sim, loop
     assert saga.calls == ["a"]
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("bug-makes-saga-stuck")
 @pytest.mark.parametrize("remedy", [None, "retry", "rollback"])
 @once
@@ -383,6 +386,7 @@ async def test_a_plain_task_outlasts_a_try_that_never_ends(sim, compensates):
     assert (await saga.end(within=1)).outcome == "done"
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("replay-takes-same-path")
 @pytest.mark.parametrize("run_in", ["loop", "thread"])
 @pytest.mark.parametrize("library", ["asyncio", "uvloop"])
@@ -501,6 +505,7 @@ async def test_a_step_that_is_stored_without_its_order_returns(sim, order):
     assert saga.calls == ["pay", "ship"]
 
 
+@pytest.mark.usefixtures("loop_timers")
 @Promise("steps-wait-for-cancelled-try")
 @once
 async def test_a_saga_outwaits_the_limit_of_a_plain_task(sim, monkeypatch):

@@ -3,7 +3,6 @@
 import asyncio  # noqa: TID251
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import suppress
 from multiprocessing import get_context
 
 import anyio
@@ -14,7 +13,7 @@ from pydantic import BaseModel
 import clusterkit
 from clusterkit import Limit, Rejected, TaskRun, Undo, aio, call, saga
 from clusterkit.entities import failures
-from clusterkit.errors import ConfigError, RemoteFault
+from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from tests.fronts.aio.running import HERE, on_asyncio
 from tests.waiting import TIMEOUT
@@ -121,25 +120,6 @@ async def test_a_cancelled_branch_of_anyio_sleeps_until_its_try_ends(sqlite_url)
             await trip.result(Trip.book)
     assert voided == ["hotel"]
     assert 0 < cancels["hotel"] < 20
-
-
-@pytest.mark.parametrize("base", [clusterkit.DurableEntity, aio.DurableEntity])
-@once
-async def test_a_repeated_name_is_logged_even_if_the_saga_catches_it(sim, caplog, base):
-    class Agent(base[None], kind="agent"):
-        @saga(public=True)
-        async def solve(self, run: TaskRun) -> None:
-            for name in "plan", "ask", "ask", "ask":
-                with suppress(ConfigError):
-                    await run.step(name, self.ask)
-
-        async def ask(self) -> None: ...
-
-    await (agent := await sim.entity(Agent, "1")).post(Agent.solve)
-    await agent.result(Agent.solve)
-    [line] = caplog.messages
-    assert line.startswith("step_name_repeats entity=agent/1 ")
-    assert "step=ask" in line
 
 
 @pytest.mark.parametrize("annotation", [BaseModel, list[BaseModel] | None])

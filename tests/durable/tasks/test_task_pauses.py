@@ -247,8 +247,8 @@ async def test_a_task_that_waits_for_an_earlier_hook_loses_no_attempt(sim):
 
 @Promise("message-id-is-stable")
 @once
-async def test_a_hook_has_one_message_id_for_each_start(sim, caplog):
-    of_turns, of_hooks = [], []
+async def test_a_hook_has_one_message_id_for_each_start(sim):
+    of_hooks = []
 
     class Checkout(DurableEntity[int], kind="checkout"):
         @call
@@ -256,9 +256,7 @@ async def test_a_hook_has_one_message_id_for_each_start(sim, caplog):
             await self.charge.start()
 
         @task(durable=True)
-        async def charge(self, run):
-            async with run.turn():
-                of_turns.append(self.message_id)
+        async def charge(self, run): ...
 
         @charge.ended
         async def receipt(self, run):
@@ -274,8 +272,6 @@ async def test_a_hook_has_one_message_id_for_each_start(sim, caplog):
     await node.entity(Checkout, "k").call(Checkout.pay)
     await until(lambda: len(of_hooks) == 3)
     assert of_hooks[0] == of_hooks[1] != of_hooks[2]
-    assert len({*of_turns}) == 3
-    assert "message_id_random entity=checkout/k task=charge" in caplog.text
 
 
 @once

@@ -6,7 +6,7 @@ from traceback import format_exception
 import pytest
 
 from clusterkit import Rejected
-from tests.durable.tasks.sagas import Saga, events, once
+from tests.durable.tasks.sagas import Saga, once
 
 
 @pytest.mark.parametrize("is_saga", [False, True])
@@ -29,28 +29,6 @@ async def test_a_rejection_leaves_a_turn_with_its_context_and_without_its_group(
     assert ((await saga.end()).outcome, saga.calls) == ("done", [plain, grouped])
     for error in saga.calls:
         assert "KeyError: 'the reason'" in "".join(format_exception(error))
-
-
-@once
-async def test_only_the_message_id_of_a_turn_causes_a_warning(sim, caplog):
-    async def script(order, run):
-        await run.update("stable", lambda: order.message_id)
-        async with run.turn():
-            assert not events(caplog, "message_id_random")
-            return order.message_id, order.message_id
-
-    await (saga := Saga(script)).start(sim)
-    first, second = (await saga.end()).result
-    assert first == second
-    [line] = events(caplog, "message_id_random")
-    assert (line.levelname, line.fields["entity"], line.fields["task"]) == (
-        "WARNING",
-        "order/k",
-        "work",
-    )
-    assert line.fields["remedy"].endswith(
-        "use it in run.step(), run.update() or the hook"
-    )
 
 
 @pytest.mark.parametrize("turn", ["reads", "is undone", "is in a step"])
