@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 
 PAGE: Final = 500
 
-_NEXT: Final = """select key, id, {is_held} > 0 from {failing} and kind = :kind
-and (key, id) > (:key, :id) order by key, id limit :page"""
-_IS_HELD: Final = {
-    "sqlite": "instr(data, :never)",
-    "postgresql": "position(:never::bytea in data)",
+_NEXT: Final = """select key, id, {is_held} > 0, {is_child} > 0 from {failing}
+and kind = :kind and (key, id) > (:key, :id) order by key, id limit :page"""
+_HAS: Final = {
+    "sqlite": "instr(data, :{})",
+    "postgresql": "position(:{}::bytea in data)",
 }
 _WITH_INDEX: Final = f"ck_answer where {IS_FAILING}"
 # Until a host has built the index of failing steps, only one page of them is counted, and
@@ -36,7 +36,8 @@ class StuckCount(NamedTuple):
         total: The result of the last complete scan, or `so_far` if that is already higher.
         so_far: What the current scan has counted.
         after: The key and the id of the last row that was read.
-        keys: The entity keys on the page just read whose task is stuck but not held.
+        keys: The entity keys on the page just read that a deploy may free: those whose task is
+            stuck but not held, and those whose run is held in a deadlock.
         held: The held steps among `total`.
         held_so_far: The held steps among `so_far`.
     """
@@ -50,20 +51,29 @@ class StuckCount(NamedTuple):
 
     def advanced(self, kind: str, transaction: Transaction) -> StuckCount:
         """Return the state after one more page."""
+        has = _HAS[transaction.dialect.engine].format
         query = _NEXT.format(
-            is_held=_IS_HELD[transaction.dialect.engine],
+            is_held=has("never"),
+            is_child=has("child"),
             failing=_WITH_INDEX
             if FAILING_INDEX.is_valid(transaction)
             else _WITHOUT_INDEX,
         )
         key, last = self.after
+        marks = {"never": b",%d," % NEVER, "child": b'"child":['}
         rows = transaction.execute_by_index(
-            query, kind=kind, key=key, id=last, never=b",%d," % NEVER, page=PAGE
+            query, kind=kind, key=key, id=last, page=PAGE, **marks
         )
-        keys = tuple(key for key, id_, held in rows if id_.endswith(STUCK) and not held)
-        found = self.so_far + len(keys) + sum(held for _, _, held in rows)
+        keys = tuple(
+            key
+            for key, id_, held, is_child in rows
+            if (is_child if held else id_.endswith(STUCK))
+        )
+        found = self.so_far + sum(
+            held or id_.endswith(STUCK) for _, id_, held, _ in rows
+        )
         steps = self.held_so_far + sum(
-            held for _, id_, held in rows if not id_.endswith(STUCK)
+            held for _, id_, held, _ in rows if not id_.endswith(STUCK)
         )
         if len(rows) < PAGE:
             return StuckCount(found, keys=keys, held=steps)

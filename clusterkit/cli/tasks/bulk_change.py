@@ -53,8 +53,9 @@ def skip_question(task: dict[str, Any]) -> str:
     if final := task["undo"]["final"]:
         return f"give up the final step {final!r}, which may have acted?"
     name = (current_step(task) or {}).get("name", "")
-    what = repr(name) if name.startswith("(undo) ") else "the current undo"
-    return f"skip {what} for good, and leave its step in effect?"
+    if name.startswith("(undo) "):
+        return f"skip {name!r} for good, and leave its step in effect?"
+    return "skip the current undo, or the steps after a final step, for good?"
 
 
 class BulkChange:

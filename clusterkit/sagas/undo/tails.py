@@ -73,12 +73,11 @@ class Tails:
         is_alone = len(self._open) == 1 and self._runner.divergence.is_in_method
         if self._has_branches or not is_alone:
             self._refuse(name, "follows a final step beside other branches")
-        elif timeouts := [*self._timeouts]:
+            return
+        if timeouts := [*self._timeouts]:
             await self._commits.check()  # meanwhile the deadlines are stored
-            if any(map(self._has_passed, timeouts)):
-                await self._commit_end()
-            else:
-                self._refuse(name, "follows a final step inside a new run.timeout")
+        if any(map(self._has_passed, timeouts)):
+            await self._commit_end()
         elif (final := self._final) is not None:
             self._protected = name
             # The step may have finished under release 0.11.0, or before it was final.
@@ -99,14 +98,10 @@ class Tails:
                 "with final=True, but only for new runs, or the final step acts again",
             )
 
-    async def enter_timeout(self, name: str) -> None:
-        """Begin a `run.timeout`. It is a stop if the saga cannot become stuck in its block."""
-        if self._may_refuse and self._final is not None:
+    def enter_timeout(self, name: str) -> None:
+        """Begin a `run.timeout`. If it begins in a tail, its deadline does not wait for that."""
+        if self._final is not None:
             self._timeouts.add(name)
-        elif (final := self._final) is not None:
-            self._set_final(None)
-            if final in self._record.tails:
-                await self._commit_end()
 
     async def expire(self, name: str) -> None:
         """End the tail at the deadline of a `run.timeout` that has begun in it."""

@@ -27,7 +27,16 @@ def _follows_final(journal, stop):
         for block in journal.names("first") + journal.names("gather")
         if program.node(block).form == "first" or journal.leaves_branches(block)
     )
-    return not program.runs_around(stop.run) and any(
+    if program.runs_around(stop.run):
+        return False
+    is_beside_final = any(
+        journal.all("returned", final)
+        and not is_ordered(program, final, stop.name)
+        and journal.first("returned", final).at < stop.at
+        for final in journal.finals(stop.run)
+        if final != stop.name
+    )
+    return is_beside_final or any(
         is_unclear(journal, reached, final)
         or blocks_of(program, final, BRANCHING)
         or may_have_stragglers

@@ -154,17 +154,10 @@ async def test_each_skipped_undo_is_named(sim, loop, caplog):
 
 
 @Promise("leftover-steps-logged")
-@pytest.mark.parametrize("way", ["erase", "cancel without its saga"])
+@pytest.mark.parametrize("way", ["erase"])
 @once
 async def test_each_dropped_undo_is_named(sim, way, caplog):
-    class Without(clusterkit.DurableEntity[int], kind="leftover"):
-        pass
-
     await (shop := Shop(book_and_wait)).place(sim, orders=6, sagas=2)
-    if way == "cancel without its saga":
-        await sim.stop("a")
-        shop.node = await sim.start("b", entities=[Without], store="db")
-        await shop.cancel_all()
     for key in shop.keys:
         if way == "erase":
             await shop.node.erase(shop.cls, key)

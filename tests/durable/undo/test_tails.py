@@ -216,7 +216,6 @@ def unclear(trip, case, *, stops):
                     "final step": partial(job.ship, run, "capture"),
                     "final child": partial(child, job, run, final=True),
                     "child": partial(child, job, run),
-                    "timeout": partial(in_timeout, job, run),
                     "in branches": in_branches,
                 }[case]
             )
@@ -225,7 +224,7 @@ def unclear(trip, case, *, stops):
 
 
 CASES = [
-    *("final step", "final child", "child", "timeout"),
+    *("final step", "final child", "child"),
     *(
         "in branches",
         "in its branch",
@@ -252,7 +251,7 @@ async def test_an_unclear_saga_is_stuck_until_it_has_a_stop(sim, loop, case, cap
     assert await ended(trip) == ("done", ["ship", "capture"])
 
 
-@pytest.mark.parametrize("case", ["final step", "timeout", "in branches"])
+@pytest.mark.parametrize("case", ["final step", "in branches"])
 @pytest.mark.parametrize("kind", ["child", "older run"])
 @once
 async def test_a_child_or_an_older_run_is_not_refused(sim, case, kind, monkeypatch):
@@ -273,11 +272,38 @@ async def test_a_new_deadline_expires_but_a_cancel_waits_until_then(sim, loop):
         await job.ship(run)
         await in_timeout(job, run, 60)
 
-    await (trip := Trip(sim, loop)).begin(script)
+    trip = Trip(sim, loop)
+    trip.troubles = {"ship": [3], "capture": [OSError()] * 50}
+    await trip.begin(script)
     await cancel_at(trip, 1)
     await trio.sleep(50)
     assert not trip.ends
+    await trio.sleep(20)
+    assert trip.ends
     assert await ended(trip) == ("cancelled", ["ship"])
+
+
+@Promise("cancel-waits-for-plain-steps")
+@on_both_loops
+@pytest.mark.parametrize("crashes", [False, True])
+@once
+async def test_a_cancel_waits_for_the_steps_in_and_after_a_new_timeout(
+    sim, loop, crashes
+):
+    async def script(job, run):
+        await job.ship(run)
+        await in_timeout(job, run)
+        await plain(job, run, "mail")
+        await wait(job, run)
+
+    trip = Trip(sim, loop)
+    trip.troubles = {"ship": [3], "capture": [OSError()], "mail": [20, 20]}
+    await trip.begin(script)
+    await cancel_at(trip, 1)
+    if crashes:
+        await trio.sleep(12)
+        await trip.kill()
+    assert await ended(trip) == ("cancelled", ["ship", "capture", "mail"])
 
 
 async def restart_with(trip, **notes):

@@ -74,10 +74,6 @@ class Trip:
             def count(self):
                 self.state += 1
 
-            @call
-            def remove(self):
-                self.delete()
-
         self.cls = Job
 
     async def effect(self, name):

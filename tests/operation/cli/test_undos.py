@@ -49,6 +49,9 @@ class Trip(DurableEntity[None], kind="trip"):
                 await run.child("mail", self.node.entity(Trip, "mail"), Trip.mail)
         if "ships" in self.key:
             await run.step("ship", self.ship, final=True)
+        if "captures" in self.key:
+            await run.step("send", self.reserve, 0, CARD, final=True)
+            await run.step("capture", self.ship)
         if "fails" in self.key:
             raise Rejected(f"no credit on {CARD}")
         if "returns" in self.key:
@@ -272,6 +275,18 @@ async def test_a_cancel_that_waits_for_a_final_step(foo, at_foo, answers):
     answers += True, False
     await at_foo("tasks", "cancel", "--of", "trip/ships")
     assert "give up the final step 'ship'" in answers[1]
+
+
+async def test_a_cancel_that_waits_for_the_step_after_one(foo, at_foo, answers):
+    await begin(foo, "captures", "capture")
+    await foo.entity(Trip, "captures").call(Trip.cancel)
+    task = await at_step(foo, "captures", "capture")
+    assert task["undo"] == {"outcome": "cancelled", "error": None, "final": "capture"}
+    answers += True, True
+    await at_foo("tasks", "cancel", "--of", "trip/captures")
+    assert "'capture', which may have acted" in answers[1]
+    await ended(foo)
+    assert not UNDONE
 
 
 async def test_no_view_or_log_has_the_values_of_a_secret_saga(foo, at_foo, caplog):
