@@ -12,6 +12,7 @@ from itertools import dropwhile
 
 from .programs import is_inside
 from .signatures import arguments_of, meanings
+from .tails import has_expired
 
 DOUBTS = ("final_step_unknown", "undo_skipped")
 """The events that ask an operator to finish an order by hand."""
@@ -78,7 +79,9 @@ class Ledger:
         self.names, program = names, journal.program
         stopped = {program.node(stop.name).id for stop in journal.stops("tail")}
         failed = {program.node(entry.name).id for entry in journal.all("raised")}
-        blocks = map(program.node, journal.names("timeout"))
+        blocks = (
+            program.node(n) for n in journal.names("timeout") if has_expired(journal, n)
+        )
         timed = {b.parts[0].id for b in blocks if not _has_final(b.parts)}
         # Where a tail may end, beside waits and undos.
         self._ends = stopped | failed | timed

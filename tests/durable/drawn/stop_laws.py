@@ -10,7 +10,7 @@ from itertools import combinations
 
 from .laws import awaited
 from .programs import BRANCHING, VERBS, is_inside
-from .tails import blocks_of, is_ordered, is_stop, is_timed, is_unclear, tail_verbs
+from .tails import blocks_of, is_ordered, is_stop, is_timed_out, is_unclear, tail_verbs
 
 
 def stops_are_due(journal):
@@ -37,7 +37,7 @@ def _follows_final(journal, stop):
         if final != stop.name
     )
     return is_beside_final or any(
-        is_unclear(journal, reached, final)
+        is_unclear(journal.program, reached)
         or blocks_of(program, final, BRANCHING)
         or may_have_stragglers
         for reached, final in tail_verbs(journal)
@@ -97,7 +97,7 @@ def unclear_tails_stop(journal):
     """What a cancel may or may not wait for after a final step never begins, but in a child."""
     for reached, final in tail_verbs(journal):
         is_root = not journal.program.runs_around(reached.run)
-        is_refused = is_root and is_unclear(journal, reached, final)
+        is_refused = is_root and is_unclear(journal.program, reached)
         has_passed = journal.begin_of(reached.name) or journal.outcomes(reached.name)
         if is_refused and has_passed and not _is_decided(journal, reached):
             yield f"{reached.name} has followed the final step {final.name}"
@@ -106,14 +106,16 @@ def unclear_tails_stop(journal):
 def tails_finish(journal):
     """A final step that has returned is followed by its whole tail, whatever cancels it.
 
-    The deadline of a new `run.timeout` must be able to expire, even while its saga is stuck.
+    Only the deadline of a `run.timeout` that begins in the tail does not wait for it.
     """
     program = journal.program
     for reached, final in tail_verbs(journal):
         is_root = not program.runs_around(reached.run)
         is_beside = blocks_of(program, final, BRANCHING)
-        is_due = is_root or not (is_beside or is_unclear(journal, reached, final))
-        is_chosen = _is_decided(journal, reached) or is_timed(program, reached, final)
+        is_due = is_root or not (is_beside or is_unclear(journal.program, reached))
+        is_chosen = _is_decided(journal, reached) or is_timed_out(
+            journal, reached, final
+        )
         if is_due and not (is_chosen or journal.outcomes(reached.name)):
             yield f"{reached.name} is skipped after the final step {final.name}"
 

@@ -49,20 +49,25 @@ def may_be_in_tail(journal, began):
     return not is_stop(journal, began.name) and final_before(journal, reached)
 
 
-def is_unclear(journal, reached, final):
+def is_unclear(program, reached):
     """Return whether a verb in the tail of a final step is one that makes its saga stuck."""
-    program, node = journal.program, journal.program.node(reached.name)
-    if node.form == "child" or node.final:
-        return True
-    return is_timed(program, reached, final) or bool(
-        blocks_of(program, reached, BRANCHING)
+    node = program.node(reached.name)
+    return node.form == "child" or node.final or blocks_of(program, reached, BRANCHING)
+
+
+def has_expired(journal, block):
+    """Return whether a `run.timeout` has come to its deadline."""
+    return any(
+        e.value in ("expired", "DeadlinePassed") for e in journal.outcomes(block)
     )
 
 
-def is_timed(program, reached, final):
-    """Return whether a verb is in a `run.timeout` that has begun after a final step."""
-    timeouts = blocks_of(program, reached, ["timeout"])
-    return any(not is_inside(final.name, block) for block in timeouts)
+def is_timed_out(journal, reached, final):
+    """Return whether a verb is in a `run.timeout` that has begun after a final step, and expired."""
+    timeouts = blocks_of(journal.program, reached, ["timeout"])
+    return any(
+        has_expired(journal, b) for b in timeouts if not is_inside(final.name, b)
+    )
 
 
 def tail_verbs(journal):
