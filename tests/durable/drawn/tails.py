@@ -57,7 +57,11 @@ def is_unclear(program, reached):
 
 def has_expired(journal, block):
     """Return whether a `run.timeout` has come to its deadline."""
-    return any(
+    deadline = (
+        journal.first("reached", block).time + journal.program.node(block).seconds
+    )
+    is_late = any(cut.time >= deadline for cut in journal.all("cut", block))
+    return is_late or any(
         e.value in ("expired", "DeadlinePassed") for e in journal.outcomes(block)
     )
 
