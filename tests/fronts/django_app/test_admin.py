@@ -1,8 +1,16 @@
 """The records in Django's admin, in a real browser and with Django's client."""
 
+import json
+import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from uuid import uuid4
+
+import httpx
 import pytest
 
-from tests.fronts.django_app.projects import Project, finished, outcome, status
+from tests.fronts.django_app.projects import Project, finished, outcome, status, until
 from tests.programs import missing
 
 LIST = "/admin/clusterkit/taskrecord/"
@@ -42,7 +50,7 @@ SETTINGS = {
 
 
 @pytest.fixture(scope="module")
-def shop(shared_url, tmp_path_factory):
+def project(shared_url, tmp_path_factory):
     with Project(tmp_path_factory.mktemp("admin"), shared_url, **SETTINGS) as shop:
         shop.migrate().host()
         auth = shop.module("django.contrib.auth.models")
@@ -53,6 +61,14 @@ def shop(shared_url, tmp_path_factory):
         yield shop
 
 
+@pytest.fixture
+def shop(project):
+    """The project, without the records and the history of earlier tests."""
+    project.records.all().delete()
+    project.module("django.contrib.admin.models").LogEntry.objects.all().delete()
+    return project
+
+
 def client_of(shop, name):
     client = shop.module("django.test").Client()
     users = shop.module("django.contrib.auth.models").User.objects
@@ -60,25 +76,68 @@ def client_of(shop, name):
     return client
 
 
-def test_an_operator_reads_an_error_and_retries_its_task_in_a_browser(shop, tmp_path):
-    from playwright.sync_api import expect
-
+@contextmanager
+def admin_page(shop):
+    """Yield a browser's page with the list, as the superuser sees it on a laptop."""
     from tests.fronts.web.dashboard.chromium import PROGRAM, chromium
 
     if PROGRAM is None:
         missing("Chromium", "chromium")
-    result = finished(shop.jobs.flaky.enqueue(1, MARKUP))
     address = shop.module("shop.support").serve_http()
     with chromium() as browser:
-        page = browser.new_page()
-        page.goto(f"{address}{LIST}?q={result.id}")
+        page = browser.new_page(viewport={"width": 1280, "height": 800})
+        page.goto(address + LIST)
         page.fill("#id_username", "ann")
         page.fill("#id_password", "invented")
         page.get_by_role("button", name="Log in").click()
+        yield page
+
+
+def listed(html):
+    return re.findall(r'name="_selected_action" value="(.+?)"', html)
+
+
+def search(page, words):
+    page.fill("#searchbar", words)
+    with page.expect_navigation():
+        page.press("#searchbar", "Enter")
+    return listed(page.content())
+
+
+def add_record(shop, *args, error=None, **fields):
+    """Store a failed record in a queue that no host serves, and return its id."""
+    errors = [{"exception_class_path": "builtins.OSError", "traceback": error}]
+    fields = {
+        "id": str(uuid4()),
+        "path": "shop.jobs.echo",
+        "status": "FAILED",
+        "backend": "default",
+        "queue_name": "unserved",
+        "priority": 0,
+        "args": json.dumps(args),
+        "kwargs": "{}",
+        "errors": json.dumps(errors if error else []),
+    } | fields
+    shop.records.create(**fields)
+    return fields["id"]
+
+
+def history(shop):
+    entries = shop.module("django.contrib.admin.models").LogEntry.objects
+    return shop.module("builtins").list(entries.values_list("object_id", flat=True))
+
+
+def test_an_operator_reads_an_error_and_retries_its_task_in_a_browser(shop, tmp_path):
+    from playwright.sync_api import expect
+
+    result = finished(shop.jobs.flaky.enqueue(1, MARKUP))
+    with admin_page(shop) as page:
+        assert search(page, result.id[:8]) == [result.id]
         expect(page.locator("td.field-last_error")).to_have_text(f"OSError: {MARKUP}")
-        page.screenshot(path=tmp_path / "list.png")
         page.get_by_role("link", name="shop.jobs.flaky").click()
         expect(page.locator(".field-traceback pre")).to_contain_text(MARKUP)
+        expect(page.locator(".field-traceback pre")).to_be_in_viewport()
+        expect(page.locator(".field-enqueued_at")).to_contain_text(re.compile(r"\d{4}"))
         expect(page.locator("#content b, #content img[src=x]")).to_have_count(0)
         expect(page.locator("textarea, [name=_save]")).to_have_count(0)
         page.screenshot(path=tmp_path / "record.png", full_page=True)
@@ -87,7 +146,165 @@ def test_an_operator_reads_an_error_and_retries_its_task_in_a_browser(shop, tmp_
         page.select_option("[name=action]", label="Retry the selected tasks")
         page.click("button[name=index]")
         expect(page.locator(".messagelist")).to_contain_text("Tasks queued again: 1.")
+        page.locator("#result_list").get_by_text("shop.jobs.flaky").click()
+        page.get_by_role("link", name="History").click()
+        entry = re.compile(r"\d{4}.*\s+ann\s+Retried")
+        expect(page.locator("#change-history tbody tr")).to_have_text(entry)
+        page.screenshot(path=tmp_path / "history.png")
     assert outcome(result) == ("SUCCESSFUL", 2, ["OSError"])
+
+
+def test_an_operator_sees_why_a_task_cannot_begin_in_a_browser(shop, tmp_path):
+    from playwright.sync_api import expect
+
+    path = "shop.fulfilment.notifications.tasks.send_the_confirmation_of_a_delivery"
+    key = add_record(shop, path=path, status="READY", queue_name="default", due=0)
+    add_record(shop, error=f"OSError: {'x' * 300}", problem="OSError: x")
+    shop.jobs.echo.enqueue()
+    until(shop.records.filter(id=key, problem__isnull=False).exists)
+    with admin_page(shop) as page:
+        reason = page.locator(
+            "td.field-last_error", has_text="this release has no task"
+        )
+        expect(reason).to_be_in_viewport(ratio=1)
+        page.screenshot(path=tmp_path / "list.png")
+        assert reason.bounding_box()["width"] > 150
+        assert page.locator(".results").evaluate("e => e.scrollWidth <= e.clientWidth")
+        with page.expect_navigation():
+            page.get_by_role("link", name="Could not begin").click()
+        assert listed(page.content()) == search(page, "InvalidTask") == [key]
+        page.get_by_role("link", name=path).click()
+        expect(page.locator(".field-problem")).to_contain_text(f"has no task {path}")
+        page.screenshot(path=tmp_path / "problem.png", full_page=True)
+
+
+def test_an_operator_finds_tasks_by_their_arguments_in_a_browser(shop, tmp_path):
+    from playwright.sync_api import expect
+
+    scan = add_record(shop, r"C:\scans\a.pdf", 'a 5" disk')
+    order = add_record(shop, 158, "Müller  🎉", kwargs=json.dumps({"für": MARKUP}))
+    add_record(shop, 1158, error='  File "jobs.py", line 158, in mail\nOSError: no')
+    with admin_page(shop) as page:
+        assert search(page, r"C:\scans\a.pdf") == search(page, '5" disk') == [scan]
+        assert search(page, "158") == [order]
+        page.screenshot(path=tmp_path / "search.png")
+        page.get_by_role("link", name="shop.jobs.echo").click()
+        assert page.inner_text(".field-arguments pre") == '[158, "Müller  🎉"]'
+        expect(page.locator(".field-keyword_arguments")).to_contain_text('"für": "<img')
+        page.screenshot(path=tmp_path / "arguments.png", full_page=True)
+
+
+def test_the_search_takes_any_text_as_text(shop):
+    texts = ("50%", "a_b", "O'Brien", '"', "\\\\server\\new", "<b>&amp;", "Müller")
+    texts += ("东京", "🎉", "(.*", "%s", "'; --", "²")
+    keys = {text: add_record(shop, f"<{text}>") for text in texts}
+    nul = add_record(shop, "nul\0")
+    add_record(shop, "500", "axb", "Muller", "server\new")
+    del keys['"']  # each string in JSON has quotes
+    ann = client_of(shop, "ann")
+    for text, key in keys.items():
+        assert listed(ann.get(LIST, {"q": text}).text) == [key], text
+    assert len(listed(ann.get(LIST, {"q": '<">'}).text)) == 1
+    assert listed(ann.get(LIST, {"q": r"nul\u0000"}).text) == [nul]
+    assert "Null characters are not allowed" in ann.get(LIST, {"q": "\0"}).text
+
+
+def test_the_search_covers_each_column_and_json_from_a_page(shop):
+    key = add_record(
+        shop,
+        r"D:\my scans",
+        id="abcdef12-3456-4000-8000-000000000000",
+        path="shop.jobs.grüßen",
+        kwargs=json.dumps({"to": "Zoë"}),
+        error='OSError: HTTP 503 from "the supplier"',
+    )
+    add_record(shop, "scans", "my", "supplier")
+    ann = client_of(shop, "ann")
+    for words in (
+        *(key, key.upper(), key[:6], key[:11], key.replace("-", "")),
+        *("grüßen", "zoë jobs", '{"to": "Zoë"}'),
+        *('"my scans"', r'["D:\\my scans"]', 'HTTP 503 from "the supplier"'),
+    ):
+        assert listed(ann.get(LIST, {"q": words}).text) == [key], words
+    assert not listed(ann.get(LIST, {"q": "grüßen nothing"}).text)
+
+
+def test_a_number_matches_only_as_a_whole_unless_it_is_in_quotes(shop):
+    whole = 158, "158", "order-158", "a/158.pdf", "№158", "a\n158", {"id": [7, 158]}
+    keys = {add_record(shop, it) for it in whole}
+    keys.add(add_record(shop, error="OSError: no order 158."))
+    parts = {add_record(shop, it) for it in (1158, 1580, 0.158, 158.5, "a158f")}
+    parts.add(add_record(shop, error='  File "jobs.py", line 158, in mail'))
+    add_record(shop, id="15800000-0000-4000-8000-000000000000")
+    ann = client_of(shop, "ann")
+    assert set(listed(ann.get(LIST, {"q": "158"}).text)) == keys
+    assert set(listed(ann.get(LIST, {"q": "echo 158"}).text)) == keys
+    assert set(listed(ann.get(LIST, {"q": '"158"'}).text)) == keys | parts
+
+
+def test_the_list_filters_by_the_kind_of_problem(shop):
+    keys = {
+        "begin": add_record(shop, problem="InvalidTask: no task", misses=1),
+        "host": add_record(shop, problem="HostDied: one has ended", misses=2),
+        "attempt": add_record(shop, problem="OSError: no route"),
+    }
+    add_record(shop, status="SUCCESSFUL", misses=1)
+    ann = client_of(shop, "ann")
+    for kind, key in keys.items():
+        assert listed(ann.get(LIST, {"problem": kind}).text) == [key]
+    page = ann.get(LIST, {"problem": "any", "_facets": "True"}).text
+    assert set(listed(page)) == set(keys.values())
+    assert "Host died (1)" in page
+
+
+def test_a_claim_stays_hidden_and_a_return_value_is_not_searched(shop):
+    fields = {"claim": "hidden-claim", "return_value": json.dumps("tökén")}
+    key, ann = add_record(shop, **fields), client_of(shop, "ann")
+    page = ann.get(f"{LIST}{key}/change/").text
+    assert "tökén" in page
+    assert "hidden-claim" not in page + ann.get(LIST).text
+    for words in "hidden-claim", "tökén":
+        assert not listed(ann.get(LIST, {"q": words}).text)
+
+
+def test_a_record_shows_its_earlier_errors_after_the_latest(shop):
+    errors = [{"exception_class_path": "E", "traceback": f"E: nº{n}"} for n in "123"]
+    key = add_record(shop, errors=json.dumps(errors))
+    page = client_of(shop, "ann").get(f"{LIST}{key}/change/").text
+    assert re.findall(r"E: nº(\d)", page) == ["3", "1", "2"]
+
+
+def test_the_history_names_only_the_tasks_that_were_retried(shop):
+    keys = [add_record(shop, status=it) for it in ("FAILED", "READY", "SUCCESSFUL")]
+    keys.append(add_record(shop, status="RUNNING"))
+    add_record(shop)
+    form = {"action": "retry", "_selected_action": keys, "index": 0}
+    assert (
+        "queued again: 2." in client_of(shop, "ann").post(LIST, form, follow=True).text
+    )
+    assert sorted(history(shop)) == sorted(keys[:2])
+
+
+def test_simultaneous_retries_queue_and_note_each_task_once(shop):
+    shop.module("shop.support").add_finished(520, None)  # more than one batch
+    shop.records.update(status="FAILED", enqueued_at=datetime.now(UTC))
+    address = shop.module("shop.support").serve_http()
+    token = "t" * 32
+    form = {"action": "retry", "select_across": 1, "_selected_action": str(uuid4())}
+    form |= {"index": 0, "csrfmiddlewaretoken": token}
+    sessions = [client_of(shop, "ann").cookies["sessionid"].value for _ in range(3)]
+
+    def retry(session):
+        cookies = {"sessionid": session, "csrftoken": token}
+        with httpx.Client(cookies=cookies, timeout=90, trust_env=False) as client:
+            url = f"{address}{LIST}?status=FAILED"
+            page = client.post(url, data=form, follow_redirects=True).text
+        return int(re.search(r"queued again: (\d+)", page)[1])
+
+    with ThreadPoolExecutor() as threads:
+        assert sum(threads.map(retry, sessions)) == 520
+    assert shop.records.filter(status="READY", due__isnull=False).count() == 520
+    assert len(history(shop)) == len(set(history(shop))) == 520
 
 
 def test_the_permission_to_view_allows_no_retry(shop):
@@ -121,7 +338,7 @@ def test_the_pages_show_an_error_with_any_characters(shop):
     result = finished(shop.jobs.flaky.enqueue(1, "nul \0 and half \ud800"))
     ann = client_of(shop, "ann")
     for page in (LIST, f"{LIST}{result.id}/change/"):
-        assert b"and half \\ud800" in ann.get(page).content
+        assert b"nul \\x00 and half \\ud800" in ann.get(page).content
 
 
 @pytest.mark.parametrize("text", ["not found\nFor more information", "\nnot found"])
