@@ -13,6 +13,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.metrics import Metrics
 from clusterkit.sagas.steps import runner
 from clusterkit.sagas.waits.sleep_watch import LONG_SLEEP
+from clusterkit.testing import simulated
 from tests.durable.undo.trips import Trip, refuse
 from tests.operation.metrics.samples import total
 from tests.promises import Promise
@@ -119,6 +120,28 @@ async def test_short_sleeps_of_trio_go_on_between_steps_and_beside_them(sim, cap
     await (saga := Saga(script, is_saga=True)).start(sim)
     assert (await saga.end(10 * LONG_SLEEP)).outcome == "done"
     assert not events(caplog, "task_stuck")
+
+
+@pytest.mark.parametrize("delay", ["stalled host", "other wait"])
+@simulated(seeds=range(3))
+async def test_a_short_sleep_of_trio_is_not_blamed_for_another_delay(sim, delay):
+    async def script(order, run):
+        await ready.wait()
+        await trio.sleep(LONG_SLEEP - 5)
+        await trio.sleep(1)
+
+    ready = trio.Event()
+    await (saga := Saga(script, is_saga=True)).start(sim)
+    if delay == "stalled host":
+        ready.set()
+        await trio.sleep(LONG_SLEEP - 10)
+        sim.pause("a")
+        await trio.sleep(60)
+        sim.resume("a")
+    else:
+        await trio.sleep(LONG_SLEEP - 13)  # the sleep spans two looks
+        ready.set()
+    assert (await saga.end(LONG_SLEEP)).outcome == "done"
 
 
 @pytest.mark.parametrize("kind", ["durable task", "older saga"])
