@@ -59,6 +59,10 @@ def report():
     with socket.fromfd(connection.connection.fileno(), socket.AF_INET, socket.SOCK_STREAM) as tcp:
         return [tcp.getsockopt(socket.IPPROTO_TCP, name) for name in names]
 
+@task
+def connect_timeout():
+    return connection.connection.info.get_parameters().get("connect_timeout")
+
 def receive(task_result, **_):
     if task_result.args:
         note("session", task_result.args[0], session=session())
@@ -169,3 +173,25 @@ def test_after_a_failover_a_task_starts_and_a_finished_one_is_stored(new_shop, r
     assert after.return_value == worker
     assert len(until(lambda: shop.notes("task_finished", running.id))) == 1
     assert starts(shop) == {"before": 1, "running": 1, "after": 1}
+
+
+@pytest.mark.parametrize(
+    ("options", "environment", "wanted"),
+    [
+        ({}, {}, "10"),
+        ({"connect_timeout": 60}, {}, "60"),
+        ({}, {"PGCONNECT_TIMEOUT": "50"}, "50"),
+    ],
+)
+def test_a_worker_limits_the_time_to_connect_unless_the_project_has(
+    new_project, postgres_url, options, environment, wanted
+):
+    shop = new_project(postgres_url)
+    shop.settings["DATABASES"]["default"]["OPTIONS"] = options
+    shop.configure()
+    shop.environment |= environment
+    shop.write("shop/queries.py", QUERIES)
+    shop.migrate().host()
+    task = shop.module("shop.queries").connect_timeout
+    assert finished(task.enqueue()).return_value == wanted
+    assert task.call() == (None if wanted == "10" else wanted)  # in the web process
