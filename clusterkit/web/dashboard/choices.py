@@ -85,9 +85,19 @@ class Choices:
         return choices
 
     @property
+    def key_prefix(self) -> str:
+        """`prefix` without a leading `kind/`, so that one can paste the name of an entity."""
+        return self.prefix.removeprefix(f"{self.entities}/")
+
+    @property
+    def ring_key(self) -> str:
+        """`key` without a leading `kind/`, likewise."""
+        return self.key.removeprefix(f"{self.kind}/") if self.kind else self.key
+
+    @property
     def entity(self) -> str:
         """The key that the page of a kind shows: the chosen one, or else the typed one."""
-        return self.key or self.prefix
+        return self.key or self.key_prefix
 
     def includes(self, actor: str) -> bool:
         """Return whether the page lists an actor; that of a kind has only its own."""

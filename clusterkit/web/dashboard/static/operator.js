@@ -8,15 +8,21 @@ const TIMEOUT_MS = 30000;
 export let secret = null;
 let order = null;
 
-// Loading the page again forgets the secret and all that it has shown.
-export const lock = () => location.reload();
+// Loading the page again forgets the secret and all that it has shown. Only the reason stays.
+export function lock(reason = "") {
+  history.replaceState({ reason }, "");
+  location.reload();
+}
+
+export let whyLocked = history.state?.reason ?? "";
+history.replaceState(null, "");
 
 export function offerActions(onChange) {
   $("unlock")?.addEventListener("click", () => (secret === null ? show($("sign-in")) : lock()));
   onSubmit($("sign-in"), async () => {
     const given = $("secret").value.trim();
     await request("ui/operator", { secret: given, timeoutMs: TIMEOUT_MS });
-    secret = given;
+    [secret, whyLocked] = [given, ""];
     $("unlock").textContent = "Lock";
     onChange();
   });
@@ -30,12 +36,11 @@ export function offerActions(onChange) {
   document.addEventListener("click", ({ target }) => {
     const button = target.closest("[data-action]");
     if (!button) return;
-    const { action, kind, explanation = action } = button.dataset;
+    const { action, explanation = action } = button.dataset;
     order = { ...button.dataset, title: button.getAttribute("aria-label") };
     $("progress").hidden = true;
     $("limit-name").hidden = $("limit-name").disabled = order.limit !== "";
     $("limit-key").hidden = $("limit-key").disabled = !order.limit || "limitKey" in order;
-    $("confirm").querySelector("[type=button]").textContent = kind ? "Close" : "Cancel";
     $("question").textContent = `${order.title}?`;
     $("yes").textContent = button.textContent;
     for (const text of $("confirm").querySelectorAll("[data-for]")) text.hidden = text.dataset.for !== explanation;

@@ -3,10 +3,11 @@
 
 import { Feed } from "./feed.js";
 import { morph } from "./morph.js";
-import { lock, offerActions, secret } from "./operator.js";
+import { lock, offerActions, secret, whyLocked } from "./operator.js";
 import { WrongSecret, request } from "./request.js";
 
 const $ = (id) => document.getElementById(id);
+const REFUSED = "This page has locked itself, because the node no longer accepts your secret. Unlock it with the new one.";
 const isPrivate = $("locked") !== null; // every picture needs the secret
 const isLocked = () => isPrivate && secret === null;
 const feed = new Feed(() => (feed.mode === "full" ? showStatus() : refresh()), !isPrivate);
@@ -32,7 +33,7 @@ async function refresh() {
       await fetchPicture();
       failure = "";
     } catch (error) {
-      if (error instanceof WrongSecret) lock();
+      if (error instanceof WrongSecret) lock(secret === null ? "" : REFUSED);
       failure = error.message;
     }
     showStatus();
@@ -82,7 +83,8 @@ function status() {
 }
 
 function showStatus() {
-  const [word, notice] = status();
+  const [word, problem] = status();
+  const notice = problem || whyLocked;
   document.body.dataset.status = word;
   // Only if it differs: a screen reader reads out each change.
   if ($("status").textContent !== word) $("status").textContent = word;
@@ -141,7 +143,7 @@ document.addEventListener("click", (event) => {
 document.addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.target.closest("input, select, dialog")) return;
   event.preventDefault();
-  ($("prefix") ?? $("filter")).focus();
+  (document.querySelector("#prefix:enabled, #where") ?? $("filter")).focus();
 });
 $("freeze").addEventListener("click", () => {
   isFrozen = !isFrozen;

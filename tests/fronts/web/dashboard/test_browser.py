@@ -269,7 +269,7 @@ def test_an_operator_acts_on_another_node_after_a_confirmation(page):
         page.fill("#secret", SECRET)
         page.keyboard.press("Enter")
         page.get_by_role("button", name="Drain b").press("Enter")
-        page.keyboard.press("Enter")  # Cancel has the focus
+        page.keyboard.press("Enter")  # Close has the focus
         for verb in ("Pause", "Resume", "Restart"):
             act(f"{verb} worker on b")
         assert b.phase == "running"

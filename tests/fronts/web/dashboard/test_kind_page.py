@@ -93,8 +93,8 @@ async def test_odd_rows_and_keys_are_shown_and_start_nothing(sim):
     first, second = await page.html(), await page.html(after="order-14")
     assert "after=order-14" in first
     assert 'rel="next"' not in second
-    assert len(re.findall("<a [^>]* title=", first + second)) == 36
-    assert len(re.findall("<a [^>]* title=", await page.html(prefix="order-2"))) == 10
+    assert (first + second).count('title="revision ') == 36
+    assert (await page.html(prefix="order-2")).count('title="revision ') == 10
     assert "not running" in (await page.cards(prefix="order-01"))["entity"]
 
 
