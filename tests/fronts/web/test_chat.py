@@ -227,6 +227,27 @@ def test_one_command_runs_the_chat_on_sqlite(tmp_path, tab):
     assert (tmp_path / "chat.db").exists()
 
 
+def test_a_double_click_only_sends_and_an_invalid_name_is_explained(tmp_path, tab):
+    with Processes(tmp_path) as run:
+        listener, url = run.listener()
+        run.worker(listener)
+        page = tab(url)
+        page.get_by_label("Message").fill("Twice")
+        page.click("#send")
+        expect(page.locator("#stop")).to_be_visible()
+        page.mouse.down(click_count=2)
+        page.mouse.up(click_count=2)
+        expect(page.locator(".draft")).to_contain_text("I only stand in")
+        expect(page.locator(".user")).to_have_count(1)
+
+        for name in "x" * 129, "a%0Ab", "a/b", "..":
+            page.goto(f"{url}?chat={name}")
+            expect(page.get_by_role("alert")).to_contain_text("cannot have this name")
+            expect(page.locator("#status")).to_have_text("Closed")
+        page.click("#new")
+        expect(page.locator("#status")).to_have_text("Live")
+
+
 FILL = """
 import asyncio, json, sys
 import chat
