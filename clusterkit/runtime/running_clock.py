@@ -42,6 +42,13 @@ class RealClock(trio.abc.Clock):
         return deadline - self.current_time()
 
 
+def stopwatch() -> Callable[[], float]:
+    """Return a clock for durations. In real time, reading it costs no Python frame."""
+    clock = trio.lowlevel.current_clock()
+    is_real = type(clock) is RealClock or type(clock).__name__ == "SystemClock"
+    return monotonic if is_real else clock.current_time
+
+
 @contextmanager
 def clock_running() -> Iterator[None]:
     """Let trio's default clock go on during a block, whenever freezegun is imported."""

@@ -46,6 +46,7 @@ ACTOR_COLUMNS: Final = (
     Column("DROPPED", 8),
     Column("TIME", 5),
     Column("BUSY", 8),
+    Column("RUNNING", 4),
     Column("RESTARTS", 6),
     Column("LAST CRASH", 7, is_number=False),
 )
@@ -155,10 +156,16 @@ def actors_page(
             "TYPE": actor["type"],
             "STATE": actor["state"],
             "MSG/S": NOTHING,
+            "RUNNING": _running(actor.get("handler_age")),
         }
         cells |= {header: cell_amount(number) for header, number in numbers.items()}
         rows.append(LiveRow(cells, numbers, actor["state"] != "running"))
     return LivePage(f"actors of {node} · {time.strftime('%H:%M:%S')}", actors=rows)
+
+
+def _running(age: float | None) -> str:
+    """Return the age of a handler. Short ones would only make the column flicker."""
+    return cell_duration(age) if age is not None and age >= 1 else ""
 
 
 def _state(member: MemberRow) -> str:
@@ -210,7 +217,8 @@ def _actor_row(node: str, actor: ActorRow, *, has_rate: bool) -> LiveRow:
         "MSG/S": cell_amount(actor.rate) if has_rate else NOTHING,
         "MAILBOX": cell_amount(actor.mailbox),
         "TIME": cell_duration(actor.handler_time),
-        "BUSY": NOTHING if actor.handler_time is None else f"{actor.busy:.0%}",
+        "BUSY": f"{actor.busy:.0%}" if actor.is_timed else NOTHING,
+        "RUNNING": _running(actor.handler_age),
         "RESTARTS": cell_amount(actor.restarts),
         "LAST CRASH": f"{crash.error} ({cell_duration(crash.age)} ago)"
         if crash

@@ -13,6 +13,7 @@ from clusterkit.errors import DecodeError, EncodeError
 from clusterkit.node.commands.json_values import json_value
 from clusterkit.node.overview.actor_rows import oldest_tasks
 from clusterkit.runtime.process.crash_history import group_of
+from clusterkit.runtime.process.handler_ages import handler_ages
 from clusterkit.runtime.redaction import redact_error
 
 if TYPE_CHECKING:
@@ -105,6 +106,7 @@ def task_rows(registry: Registry) -> list[dict[str, Any]]:
             row = _actor_row(process)
             if name != process.name:
                 row |= {"state": "running", "mailbox": 0, "handled": 0, "dropped": 0}
+                row["handler_age"] = None
             rows[name] = row | {"name": name, "tasks": [], "more_tasks": 0}
         return rows[name]
 
@@ -118,7 +120,8 @@ def task_rows(registry: Registry) -> list[dict[str, Any]]:
 
 
 def _actor_row(process: Process) -> dict[str, Any]:
-    return redact_error(process.runtime, _row(process.statistics(), _ACTOR))
+    row = redact_error(process.runtime, _row(process.statistics(), _ACTOR))
+    return row | {"handler_age": max(handler_ages(process), default=None)}
 
 
 def _row(source: object, columns: Iterable[str]) -> dict[str, Any]:

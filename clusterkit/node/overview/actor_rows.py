@@ -45,7 +45,12 @@ class ActorCounts:
         }
 
     def ranked(
-        self, rates: Mapping[str, float], times: Mapping[str, float], most: int
+        self,
+        rates: Mapping[str, float],
+        times: Mapping[str, float],
+        shares: Mapping[str, float],
+        ages: Mapping[str, list[float]],
+        most: int,
     ) -> dict[str, ActorRow]:
         """Return up to `most` rows, the most notable first, and their supervisors.
 
@@ -60,7 +65,7 @@ class ActorCounts:
             nlargest(most, rates, key=rates.__getitem__),
             nlargest(most, self.queued, key=self.queued.__getitem__),
             reversed(crashes.latest),
-            nlargest(most, rates, key=lambda n: rates[n] * times.get(n, 0.0)),
+            nlargest(most, shares, key=shares.__getitem__),
             reversed(crashes.given_up),
             islice(halted, most),
         )
@@ -75,6 +80,8 @@ class ActorCounts:
                     rate=rates.get(above, 0.0),
                     handler_time=times.get(above),
                     crash=self._crash(above),
+                    time_share=shares.get(above, 0.0),
+                    handler_age=max(ages.get(above, ()), default=None),
                 )
                 above = row.supervisor
         return rows

@@ -84,14 +84,23 @@ class Queries:
         except (EncodeError, MessageTooLarge) as error:  # the caller asks each itself
             log(logger, logging.DEBUG, "reports_not_relayed", error=error)
 
-    async def act(self, action: Any, actor: Any, by: Any) -> None:
+    async def act(self, action: Any, actor: Any, by: Any) -> Any:
         """Take an action that an operator has asked another node for."""
         self._check(are_valid=_are_texts(action, actor, by))
-        log_action(action, self._runtime.name, actor, by, self._server.caller.node)
+        caller = self._server.caller
+        log_action(action, self._runtime.name, actor, by, caller.node)
+        self._runtime.spawn(self._act, caller, action, actor)
+        return later()  # reports are answered while a restart takes its time
+
+    async def _act(self, caller: Caller, action: str, actor: str) -> None:
         try:
-            act_here(self._node, self._runtime, action, actor)
+            await act_here(self._node, self._runtime, action, actor)
         except ClusterError as error:
-            raise Rejected(str(error)) from error
+            origin, record = caller.origin, caller._record  # noqa: SLF001
+            self._runtime.inbound_calls.fail(origin, record, Rejected(str(error)))
+            origin.flush()
+        else:
+            caller.reply(value=True)
 
     async def trace(self, actor: Any, run: Any, after: Any) -> Any:
         """Return the next messages of an actor; see `Tracer.read`."""

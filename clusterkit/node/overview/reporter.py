@@ -6,18 +6,17 @@ from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from clusterkit.actors.middleware import Middleware
 from clusterkit.node.overview.actor_rows import ActorCounts, first_rows, oldest_tasks
 from clusterkit.node.overview.event_log import latest_events
+from clusterkit.node.overview.handler_times import TIMED_FOR, HandlerTimes
 from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.serialization import MAX_ITEMS
 from clusterkit.node.overview.snapshot import LinkRow, NodeReport, TrafficRates
-from clusterkit.runtime.process.crash_history import group_of
+from clusterkit.node.overview.workload import Workload
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterator
+    from collections.abc import Callable
 
-    from clusterkit.actors.middleware import Message
     from clusterkit.node.by_need import KindMeter
     from clusterkit.node.optional_parts import OptionalParts
     from clusterkit.node.overview.event_log import EventLog
@@ -32,11 +31,6 @@ MIN_PERIOD: Final = 0.5
 SECONDS_PER_ACTOR: Final = 1 / 5000
 """One reading of the counters is reused for `MIN_PERIOD` seconds. A node with many actors
 reuses it for longer, because a reading takes about a microsecond for each actor."""
-
-TIMED_FOR: Final = 2.5
-"""Seconds after a reading in which handlers are timed. In a small cluster, readings are so
-frequent that handlers are timed without a gap. In a large one, they are timed only part of
-the time."""
 
 _TRAFFIC: Final = ("sent_messages", "received_messages", "sent_bytes", "received_bytes")
 
@@ -110,6 +104,7 @@ class Reporter:
             kinds=whole.kinds[: MAX_ITEMS if rows else 0],
             limits=whole.limits[:rows],
             waits=whole.waits[:rows],
+            busiest_entities=whole.busiest_entities[:rows],
         )
 
     def _read(self, period: float) -> NodeReport:
@@ -117,7 +112,9 @@ class Reporter:
         runtime = self._runtime
         counts = ActorCounts(runtime, self._optional.statistics())
         rates = _rates(self._handled, counts.handled, period)
-        actors = counts.ranked(rates, self._times.means(counts.handled), MAX_ROWS)
+        work = Workload(runtime.registry)
+        means, shares = self._times.read(counts.handled, rates, work.ages, period)
+        actors = counts.ranked(rates, means, shares, work.ages, MAX_ROWS)
         links = self._links(period)
         before, self._dropped = self._dropped, sum(runtime.drop_counts.dropped.values())
         self._handled = counts.handled
@@ -152,6 +149,7 @@ class Reporter:
             limits=kinds.limits() if kinds else (),
             overload_rate=(self._refused - refused) / period if period else 0.0,
             waits=self._optional.waits(of_others=True),
+            busiest_entities=work.busiest_entities(MAX_ROWS),
         )
 
     def _links(self, period: float) -> list[LinkRow]:
@@ -188,44 +186,3 @@ def _rates(before: dict[K, int], now: dict[K, int], period: float) -> dict[K, fl
         for key, count in now.items()
         if count != (old := before.get(key, 0))
     }
-
-
-class HandlerTimes(Middleware):
-    """Measures the mean time in the handlers of each actor. Streams last too long to count."""
-
-    sampled = True
-
-    def __init__(self, now: Callable[[], float]) -> None:
-        self._now = now
-        # By actor and event: seconds, messages that were timed, and all messages.
-        self._sums: dict[str, dict[str, list[float]]] = {}
-        self._means: dict[str, float] = {}
-
-    def incoming(self, message: Message) -> Iterator[None]:
-        """Time a handler."""
-        if message.kind in ("stream", "watch"):
-            return
-        began = self._now()
-        try:
-            yield
-        finally:
-            of_actor = self._sums.setdefault(group_of(message.actor), {})
-            event = message.event if message.is_known else ""
-            sums = of_actor.setdefault(event, [0.0, 0, 0])
-            sums[0] += self._now() - began
-            sums[1] += 1
-            sums[2] += 1
-
-    def unseen(self, message: Message, n: int) -> None:
-        """Count untimed messages, so a frequent handler has its true weight in the mean."""
-        if sums := self._sums.get(group_of(message.actor), {}).get(message.event):
-            sums[2] += n
-
-    def means(self, actors: Container[str]) -> dict[str, float]:
-        """Return the latest mean of each of these actors, and forget all others."""
-        sums, self._sums = self._sums, {}
-        for name, events in sums.items():
-            seconds = sum(spent / timed * n for spent, timed, n in events.values())
-            self._means[name] = seconds / sum(n for _, _, n in events.values())
-        self._means = {n: mean for n, mean in self._means.items() if n in actors}
-        return self._means

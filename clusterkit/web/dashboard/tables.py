@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from clusterkit.node.overview.snapshot import (
         ActorRow,
         Crash,
+        EntityRow,
         EventRow,
         MemberRow,
         NodeReport,
@@ -83,6 +84,16 @@ class DashboardTables:
     def actors_left_out(self) -> int:
         """Return the number of actors that were too quiet to be reported."""
         return sum(report.actors_left_out for _, report in self._reports)
+
+    def busiest_entities(self) -> list[tuple[str, EntityRow]]:
+        """Return the entities of the chosen kind with their nodes, the busiest first."""
+        rows = [
+            (member.name, entity)
+            for member, report in self._reports
+            for entity in report.busiest_entities
+            if self._choices.includes(entity.name)
+        ]
+        return sorted(rows, key=lambda row: row[1].rank())
 
     def tasks(self) -> list[tuple[float, str, TaskRow]]:
         """Return age, node and row of each task, the oldest first."""
