@@ -16,6 +16,7 @@ from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
+    from contextlib import AbstractAsyncContextManager
 
     from clusterkit.locks.terms import LockOptions
     from clusterkit.store.database import Database
@@ -45,6 +46,9 @@ class Claim:
 
     Args:
         listen: Lets releases on other nodes call `wake` for so many seconds.
+        gate: Is held during each request to the store, except a holder's renewals. The wait for
+            it does not count against the store's timeout.
+        count_waiters: Returns how many waiters of this node share one poll per `FIRST_POLL`.
 
     Attributes:
         options: What is asked for.
@@ -61,6 +65,8 @@ class Claim:
         options: LockOptions,
         node: str,
         listen: Callable[[float], None],
+        gate: AbstractAsyncContextManager[None],
+        count_waiters: Callable[[], int],
     ) -> None:
         self.options = options
         size = options.size if options.previous_size else 0
@@ -68,6 +74,8 @@ class Claim:
         self.blocks = 0
         self._database = database
         self._listen = listen
+        self._gate = gate
+        self._count_waiters = count_waiters
         self._interval = options.ttl / 3
         self._ticket = 0
         self._asked = 0.0
@@ -89,7 +97,9 @@ class Claim:
         """Join the queue, and wait for the grant; see `queue_sql.join`."""
         late = 0
         while late < LATE_GRANTS:
-            if not await self._ask(released):
+            async with self._gate:
+                is_granted = await self._ask(released)
+            if not is_granted:
                 if not self.options.timeout:
                     self._may_have_row = False
                     raise LockTimeout(f"{self.options} is not free; try again later")
@@ -169,7 +179,7 @@ class Claim:
     async def _wait(self) -> None:
         """Read the queue until the claim seems to fit, or has to be renewed."""
         options, renewal = self.options, self._asked + self.options.waiter_ttl / 3
-        pause = expiry = FIRST_POLL
+        pause = expiry = shortest = FIRST_POLL * self._count_waiters()
         places, polled_at = 0.0, trio.current_time()
         while True:
             with trio.move_on_at(
@@ -179,9 +189,10 @@ class Claim:
             self._woken = trio.Event()
             if trio.current_time() >= renewal:
                 return
-            [(ahead, expiry_us)] = await self._database.read(
-                queue_sql.LIVING_AHEAD, name=options.key, ticket=self._ticket
-            )
+            async with self._gate:
+                [(ahead, expiry_us)] = await self._database.read(
+                    queue_sql.LIVING_AHEAD, name=options.key, ticket=self._ticket
+                )
             before = places
             places = (ahead + options.weight - options.size) / options.weight
             if places <= 0:
@@ -193,7 +204,7 @@ class Claim:
                 pause *= 2
                 if places <= FRONT:
                     self._listen(LISTEN)
-            pause = min(max(pause, FIRST_POLL), LONGEST_POLL)
+            pause = max(min(pause, LONGEST_POLL), shortest)
             expiry, polled_at = expiry_us / 1e6, now
 
     async def _renew(self) -> None:
@@ -223,7 +234,8 @@ class Claim:
     async def _remove(self) -> None:
         work = partial(queue_sql.release, self.options, self.owner, self._ticket)
         try:
-            await self._database.transact(work, timeout=self.options.ttl)
+            async with self._gate:
+                await self._database.transact(work, timeout=self.options.ttl)
         except StoreError as error:  # the row expires by itself
             self._log("lock_not_released", error)
 

@@ -29,6 +29,11 @@ if TYPE_CHECKING:
 
 _ENDED: Final = "this node has ended"
 
+JOB_REQUESTS: Final = 4
+"""Most requests that a node makes at once for the locks of its jobs. Hundreds of jobs may be due
+together. Their requests would otherwise time out while they wait for a connection, and so would
+all other requests of the node."""
+
 
 class Locks:
     """The locks and semaphores of one node."""
@@ -41,6 +46,7 @@ class Locks:
         self._waits: dict[trio.CancelScope, None] = {}
         self._local_queues: WeakValueDictionary[str, trio.StrictFIFOLock]
         self._local_queues = WeakValueDictionary()
+        self._job_gate = trio.Semaphore(JOB_REQUESTS)
         self._has_ended = False
 
     def __repr__(self) -> str:
@@ -141,7 +147,10 @@ class Locks:
     async def _claim(self, database: Database, options: LockOptions) -> Claim:
         listen = partial(database.listen, queue_sql.FREED, self._on_freed)
         listen(0.0)  # the notices of this node need no connection
-        claim = Claim(database, options, self._node, listen)
+        is_job = options.kind == "job"
+        gate = self._job_gate if is_job else nullcontext()
+        count_waiters = self._waits.__len__ if is_job else lambda: 1
+        claim = Claim(database, options, self._node, listen, gate, count_waiters)
         self._claims.setdefault(options.key, {})[claim] = None
         database.spawn_awaited(self._keep, claim)
         try:

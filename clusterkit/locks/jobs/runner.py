@@ -29,7 +29,6 @@ from clusterkit.locks.lease import lease_of
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_datetime
 from clusterkit.runtime.crash_barrier import split_crash
-from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.text.passwords import safe_head
 
@@ -41,6 +40,7 @@ if TYPE_CHECKING:
     from clusterkit.locks.lease import Lease
     from clusterkit.locks.schedule import Schedule
     from clusterkit.locks.terms import LockOptions
+    from clusterkit.store.clock_guard import ClockGuard
     from clusterkit.store.engine import Transaction
     from clusterkit.store.store import Store
 
@@ -84,6 +84,7 @@ class JobRunner:
         self,
         store: Store,
         locks: Locks,
+        clock: ClockGuard,
         work: Callable[[JobRun], object],
         options: JobOptions,
         is_online: Callable[[], bool],
@@ -95,7 +96,7 @@ class JobRunner:
         self.is_working = False
         self._store = store
         self._database = store.database()
-        self._clock = ClockGuard(self._database)
+        self._clock = clock
         self._mutex = Lock(locks, lock)
         self._work = work
         self._options = options

@@ -13,6 +13,7 @@ from tests.fronts.django_app.projects import (
     DONE,
     is_alive,
     outcome,
+    tasks_with,
     until,
     wait_until_it_works,
 )
@@ -71,7 +72,9 @@ def test_no_statement_grows_with_the_records(new_project, postgres, statistics):
     with Postgres(postgres.programs) as server:  # its log has only these plans
         server.set("autovacuum", "off")
         queues = {"default": {"per_host": 2, "rate": (20, 1)}}
-        shop = new_project(server.fresh_url(), queues).migrate()
+        entry = {"task": "shop.jobs.echo", "every": "@yearly", "queue_name": "default"}
+        tasks = tasks_with(queues, OPTIONS={"schedule": {"report": entry}})
+        shop = new_project(server.fresh_url(), TASKS=tasks).migrate()
         for sql in RECORDS, STATES, *["vacuum analyze"] * (statistics == "analyzed"):
             shop.query(sql)
         for name, value in plans.AUTO_EXPLAIN.items():

@@ -139,3 +139,55 @@ def test_a_task_gets_the_arguments_and_the_time_of_its_entry(
     assert result.task.run_after.microsecond == 0
     for moment in result.task.run_after, result.enqueued_at:
         assert abs(now() - moment) < timedelta(hours=1)  # Tokyo is nine from UTC
+
+
+def test_200_entries_that_are_due_together_cause_no_outage(new_project, store_url):
+    shop = new_project(store_url).migrate()
+    schedule = {f"customer {n}": entry("echo", n, every=5) for n in range(200)}
+    for name in "one", "two":
+        host_with(shop, name, **schedule)
+    now = shop.module("django.utils.timezone").now()
+    enqueued = shop.records.filter(run_after__gt=now).values("args").distinct()
+    until(lambda: enqueued.count() == 200)
+    assert "store_down" not in shop.read("one.log") + shop.read("two.log")
+
+
+@Promise("schedule-no-overlap")
+def test_a_record_of_the_former_function_holds_its_entry_up_until_it_cannot_begin(
+    new_project, store_url
+):
+    shop = new_project(store_url).migrate()
+    host = host_with(shop, "old", sync=entry("mail", "sync"))
+    shop.cli(host, "limits", "pause", "tasks.default", "--yes")
+    until(lambda: "schedule_waits" in shop.read("old.log") and shop.unfinished())
+    stop(host)
+    shop.records.filter(finished_at=None).update(path="shop.jobs.gone")
+    host = host_with(shop, "new", sync=entry("mail", "sync"))
+    until(lambda: "schedule_waits" in shop.read("new.log"))
+    assert shop.unfinished() == 1
+    shop.cli(host, "limits", "resume", "tasks.default")
+    wait_for_later_time(shop, "sync")
+
+
+@Promise("schedule-returns")
+def test_a_removed_entry_loses_its_times_also_across_a_rollback(
+    new_project, store_url, previous_release
+):
+    shop = new_project(store_url).migrate()
+    old, names = shop.on_release(previous_release), "select key from ck_state"
+    host = host_with(shop, "first", news=entry("mail", "news"))
+    until(lambda: shop.query(f"{names} where kind = '_entry'"))
+    beside = old.host("beside")
+    wait_for_later_time(shop, "news")
+    stop(host)
+    wait_for_later_time(shop, "news")
+    assert "_entry" not in old.manage("clusterkit", "store", "check")
+    assert "_entry" not in shop.read("beside.log")
+    stop(beside)
+    assert shop.query(f"{names} where kind = '_entry'") == [("news",)]
+
+    shop.configure(TASKS=tasks_with(["default"]))
+    hurry = "import clusterkit.django.removed_entries as it; it.CHECK = 0.05"
+    shop.write("shop/models.py", f"{shop.read('shop/models.py')}\n{hurry}")
+    host = shop.host("without")
+    until(lambda: not shop.data(host, "jobs", "list", "news")["jobs"][0]["due"])

@@ -69,12 +69,11 @@ class Record(NamedTuple):
     queue: str
     is_by_job: bool
     enqueued: float
-    attempted: float
     finished: float
 
     @classmethod
     def of(cls, row):
-        times = row.run_after, row.enqueued_at, row.last_attempted_at, row.finished_at
+        times = row.run_after, row.enqueued_at, row.finished_at
         due, *others = (time.timestamp() if time else inf for time in times)
         place = row.path, row.queue_name, row.priority == BY_JOB
         return cls(json.loads(row.args)[0], due, *place, *others)
@@ -252,8 +251,7 @@ class Audit:
 
     def overlaps(self):
         for a, b in combinations([row for row in self.rows if not row.is_by_job], 2):
-            counts = a.queue == b.queue and (a.path == b.path or a.attempted < b.due)
-            if counts and a.finished > b.enqueued:
+            if a.queue == b.queue and a.finished > b.enqueued:
                 yield "overlap", (a, b)
 
     def unwanted(self):

@@ -78,7 +78,7 @@ async def test_two_schedules_side_by_side_are_both_kept(sim):
     await work.on(sim, "old", every="02:00")
     await trio.sleep(1)
     for hours in (4, 5):
-        await jump(sim, hours * HOUR)
+        await jump(sim, hours * HOUR, 90)  # a node distrusts a jump for 20 s
     await sim.stop("old")
     await trio.sleep(61)
     await sim.crash("new")
