@@ -106,11 +106,13 @@ def test_the_tutorial_ends_with_typed_code_and_a_live_page(reader, tmp_path):
             expect(tab.locator("button")).to_have_text(["1", "0"])
 
         reader.stop("uvicorn")
-        reader.follow("```sh\nuvicorn app:app\n```")
         second.click("#soup")
+        expect(second.get_by_role("status")).to_contain_text("waits for the server")
+        reader.follow("```sh\nuvicorn app:app\n```")
         second.click("#pizza")
         for tab in tabs:
             expect(tab.locator("button")).to_have_text(["2", "1"])
+            expect(tab.get_by_role("status")).to_be_empty()
 
     options = ["--strict", "--follow-imports=silent", "--no-error-summary"]
     options += ["--config-file=", f"--cache-dir={ROOT / '.mypy_cache' / 'docs'}"]

@@ -35,6 +35,7 @@ def _member(member: MemberRow) -> MemberRow:
             report, actors=tuple(actors), events=tuple(events), tasks=tuple(tasks)
         )
         report = replace(report, waits=tuple(map(_wait, report.waits)))
+        report = replace(report, busiest_entities=())
     status = member.status and "offline"
     is_online = member.state in LIVING and not status
     return replace(

@@ -1,6 +1,7 @@
 """A connection to PostgreSQL that dies without a reset is given up, and a slow one is not."""
 
 import os
+import re
 import signal
 import sys
 from contextlib import ExitStack
@@ -30,6 +31,15 @@ if {word!r} in sys.orig_argv or "clusterkit.django.worker" in sys.orig_argv:
     from clusterkit.django import database
     database._SILENCE.update({silence})
 DATABASES["reports"] = dict(DATABASES["default"])
+"""
+NOTE_LIMITS = """
+from django.db.backends.signals import connection_created
+
+def note_limit(connection, **_):
+    limit = connection.connection.info.get_parameters().get("connect_timeout")
+    print(f"may connect for {limit} s", flush=True)
+
+connection_created.connect(note_limit)
 """
 QUERIES = """
 import socket
@@ -183,15 +193,17 @@ def test_after_a_failover_a_task_starts_and_a_finished_one_is_stored(new_shop, r
         ({}, {"PGCONNECT_TIMEOUT": "50"}, "50"),
     ],
 )
-def test_a_worker_limits_the_time_to_connect_unless_the_project_has(
+def test_hosts_and_workers_limit_the_time_to_connect_unless_the_project_has(
     new_project, postgres_url, options, environment, wanted
 ):
     shop = new_project(postgres_url)
     shop.settings["DATABASES"]["default"]["OPTIONS"] = options
     shop.configure()
     shop.environment |= environment
+    shop.write("settings.py", shop.read("settings.py") + NOTE_LIMITS)
     shop.write("shop/queries.py", QUERIES)
     shop.migrate().host()
     task = shop.module("shop.queries").connect_timeout
     assert finished(task.enqueue()).return_value == wanted
     assert task.call() == (None if wanted == "10" else wanted)  # in the web process
+    assert {*re.findall(r"may connect for (\w+)", shop.read("one.log"))} == {wanted}
