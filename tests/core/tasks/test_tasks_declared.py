@@ -202,7 +202,7 @@ def test_the_overloads_show_the_true_defaults(mark):
     defaults = mark.__kwdefaults__
     assert (defaults["grace"], defaults["attempts"], defaults["public"]) == (
         0,
-        5 if mark is task else None,
+        None,
         False,
     )
     for overload in get_overloads(mark):

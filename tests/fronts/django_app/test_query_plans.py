@@ -44,6 +44,9 @@ def play(shop):
     held, lost = shop.jobs.hold.enqueue("orphan"), shop.jobs.echo.enqueue()
     missing = shop.records.filter(id=lost.id)
     missing.update(path="shop.jobs.removed")
+    moved = missing.get()
+    moved.run_after = moved.enqueued_at
+    moved.save()
     one = shop.host("one")
     worker = shop.begun("orphan")["pid"]
     wait_until_it_works(shop, two := shop.host("two"))
