@@ -8,7 +8,7 @@ from clusterkit.errors import ConfigError
 from tests.durable.diaries import once
 from tests.durable.failures.releases import HOUR, Release
 from tests.durable.runs.accounts import STORE, Accounts
-from tests.durable.runs.test_line_cycles import (
+from tests.durable.runs.cycles import (
     ONE_PASS,
     RECORDS,
     in_child,

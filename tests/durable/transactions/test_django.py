@@ -14,20 +14,16 @@ import pytest
 import trio
 from asgiref.sync import sync_to_async
 from django import conf
-from django.apps import apps
-from django.apps.registry import Apps
 from django.core.handlers.base import BaseHandler
 from django.db import (
     ConnectionHandler,
     Error,
     connection,
     connections,
-    models,
     router,
     transaction,
 )
 from psycopg import IsolationLevel
-from psycopg.conninfo import conninfo_to_dict
 from psycopg.sql import SQL
 
 import clusterkit
@@ -36,9 +32,9 @@ from clusterkit.errors import ConfigError
 from clusterkit.runtime import django_connections
 from clusterkit.transactions import django_transactions
 from tests.durable.transactions.databases import Basket, Database, Undone
+from tests.durable.transactions.django_site import NODE
 from tests.promises import Promise
 
-NODE = {"name": "one", "host": "127.0.0.1", "port": 0, "cookie": "monster"}
 SELL = "insert into sale default values"
 POOL = {"OPTIONS": {"pool": {"min_size": 1, "max_size": 1}}}
 SETUPS = {
@@ -51,64 +47,6 @@ SETUPS = {
     "role": {"OPTIONS": {"assume_role": "postgres"}},
     **{it.name: {"OPTIONS": {"isolation_level": it}} for it in IsolationLevel},
 }
-
-
-class Site:
-    """Django with the aliases `default` and `other`, and a table in its user's schema."""
-
-    def __init__(self, server, stack, **options):
-        self.server, self.user = server, server.fresh_name()
-        server.execute(
-            f"create user {self.user} superuser; create schema {self.user}; alter user {self.user} set search_path "
-            f"= {self.user}, public; create table {self.user}.sale (id serial)"
-        )
-        given = conninfo_to_dict(server.url(user=self.user))
-        database = {name.upper(): value for name, value in given.items()}
-        database |= {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}
-        handler = ConnectionHandler(
-            dict.fromkeys(("default", "other"), database | options)
-        )
-        settings = conf.UserSettingsHolder(conf.global_settings)
-        stack.enter_context(mock.patch.dict(vars(conf.settings), _wrapped=settings))
-        stack.enter_context(mock.patch.multiple(apps, ready=True, apps_ready=True))
-        stack.enter_context(
-            mock.patch.dict(vars(connections), vars(handler), clear=True)
-        )
-        for db in connections.all():
-            if db.vendor == "postgresql":
-                stack.callback(db.close_pool)
-            stack.callback(db.close)
-
-        class Sale(models.Model):
-            id = models.AutoField(primary_key=True)
-
-            class Meta:
-                apps, app_label, db_table = Apps(), "shop", "sale"
-
-        self.sales = Sale.objects
-        self._backends = f"from pg_stat_activity where usename = '{self.user}'"
-
-    @property
-    def sold(self):
-        return self.server.execute(f"select count(*) from {self.user}.sale")[0][0]
-
-    def cut(self):
-        self.server.execute(f"select pg_terminate_backend(pid, 60000) {self._backends}")
-
-    def wait_until_closed(self):
-        self.server.wait_for(f"select 1 where not exists (select {self._backends})")
-
-    def works(self):
-        try:
-            return self.sales.count() == 0
-        except Error:
-            return False
-
-
-@pytest.fixture
-def make_site(postgres):
-    with ExitStack() as stack:
-        yield partial(Site, postgres, stack)
 
 
 def once(function, key="a", db=connection):

@@ -21,7 +21,7 @@ from django.db import connection
 from django.utils import timezone, translation
 
 from clusterkit import Entity, GenServer, Middleware, aio, blocking, call, cast, stream
-from tests.durable.transactions.test_django import NODE, make_site  # noqa: F401
+from tests.durable.transactions.django_site import NODE
 
 SITE, CUSTOMER = ["en-us", "America/Chicago"], ["de", "Europe/Berlin"]
 
@@ -98,7 +98,7 @@ class Diary(Entity, kind="diary"):
 
 
 @pytest.mark.parametrize("engine", ["postgresql", "sqlite3"])
-def test_exactly_once_has_its_callers_language_and_zone(make_site, sqlite_url, engine):  # noqa: F811
+def test_exactly_once_has_its_callers_language_and_zone(make_site, sqlite_url, engine):
     lite = {"ENGINE": "django.db.backends.sqlite3", "NAME": sqlite_url}
     make_site(**(lite if engine == "sqlite3" else {}))
 
@@ -111,7 +111,7 @@ def test_exactly_once_has_its_callers_language_and_zone(make_site, sqlite_url, e
     asyncio.run(main())
 
 
-def test_exactly_once_lacks_the_language_of_the_view_that_started_its_actor(make_site):  # noqa: F811
+def test_exactly_once_lacks_the_language_of_the_view_that_started_its_actor(make_site):
     make_site()
     with blocking.create_cluster(**NODE) as node:
         with as_customer():

@@ -49,10 +49,11 @@ def keys(tasks):
 def backdate(shop, result, age):
     """Change a task's record as if the time `age` had passed."""
     record = shop.records.get(id=result.id)
-    shop.records.filter(id=result.id).update(
+    rows = shop.records.filter(id=result.id)
+    rows.update(run_after=record.run_after and record.run_after - age)  # sets `due`
+    rows.update(
         due=record.due - age // timedelta(microseconds=1),
         enqueued_at=record.enqueued_at - age,
-        run_after=record.run_after and record.run_after - age,
     )
 
 

@@ -1,12 +1,10 @@
 """`entity check` finds no change in a class whose annotations only this release sees through."""
 
 import json
-import sys
-
-import trio
 
 from clusterkit.cli.entity.differences import differences
-from tests.durable.hosts import ROOT, Hosts, environment
+from tests.durable.hosts import ROOT, Hosts
+from tests.operation.cli.releases_python import python
 from tests.unit.annotations.forms import FORMS, source_of
 
 HIDDEN = """
@@ -54,13 +52,6 @@ from clusterkit.inspection.signatures import signatures_of
 found = [signatures_of(importlib.import_module(name).Account) for name in sys.argv[1:]]
 print(json.dumps(found))
 """
-
-
-async def python(package, folder, *words):
-    command, env = [sys.executable, *words], environment(package)
-    return await trio.run_process(
-        command, env=env, cwd=folder, capture_stdout=True, check=False
-    )
 
 
 async def test_both_releases_describe_each_form_alike(tmp_path, previous_release):

@@ -1,7 +1,7 @@
 """The real `entity check` loads a value of `dump` as a host would."""
 
 from tests.durable.hosts import ROOT, Hosts
-from tests.operation.cli.test_check_beside_previous_release import python
+from tests.operation.cli.releases_python import python
 
 SOURCE = """
 from dataclasses import dataclass

@@ -338,6 +338,7 @@ async def test_actors_lists_the_running_actors(cli, bar):
         "supervisor": "",
         "error": "",
         "pause": 0.0,
+        "handler_age": None,
     }
 
 
