@@ -223,7 +223,8 @@ async def appends_under_faults(sim):
 
     assert await together(disturb(), *map(write, range(6))) == [None] * 7
     rows = database.execute(
-        "select value from popped union all select value from ck_state"
+        "select value from popped union all select value from ck_state "
+        "where kind <> '_fields'"
     )
     decode = sim.nodes["a"].store.decode
     found = [item for (data,) in rows if data for item in decode("", "", data)]

@@ -170,6 +170,7 @@ async def test_current_rows_cause_no_error_and_are_checked_once(
     sim, monkeypatch, reads
 ):
     monkeypatch.setattr(stale_rows, "SPAN", 10)
+    reads.clear()  # of the previous seed
     await filled(sim, rows("a", "open", 500, version=2))
     sim.store("db").latency(0.1)
     node = await host(sim, "b", Sale)

@@ -15,12 +15,14 @@ import attrs
 from pydantic import BaseModel
 
 from clusterkit.errors import (
+    BadArguments,
+    DecodeError,
     EncodeError,
     MessageTooLarge,
     RemoteFault,
 )
 from tests.fronts.alike.kinds import BASES, LARGE, OWN, REGISTERED, Unnamed
-from tests.fronts.alike.pairs import Failed
+from tests.fronts.alike.pairs import DROPPED, Failed
 
 
 class Row(Enum):
@@ -35,6 +37,7 @@ class Row(Enum):
     )
     OUT_OF_RANGE = "an integer over 64 bits, or text with a surrogate, is refused"
     OTHER_SUBCLASS = "a subclass of another built-in type is refused"
+    SUBCLASS_IN_MODEL = "a model that declares a subclass refuses the base class"
     FIXED_OFFSET = "a zone that is no ZoneInfo arrives as an offset without a name"
     FOLD = "a time loses a fold that does not change its offset"
     TEXT_IN_REJECTION = (
@@ -109,6 +112,10 @@ def refusals(value):
             yield Row.OUT_OF_RANGE, EncodeError
         if cls is str and part == LARGE:
             yield Row.TOO_LARGE, MessageTooLarge
+        if isinstance(part, BaseModel) and WITH_BASE.keys() & {
+            *map(type, everything_in(part))
+        }:
+            yield Row.SUBCLASS_IN_MODEL, BadArguments
 
 
 def is_exact(api, caller, place, role):
@@ -145,8 +152,12 @@ def rows_for(sent, seen, role):
 
 def _is(error, cls, role):
     """Whether an error is the one that a sender in this role gets for a refusal."""
+    if cls is BadArguments and type(error) is DecodeError:  # the caller makes the copy
+        return True
     if role == "result" and type(error) is RemoteFault:
-        return error.type == cls.__name__
+        return error.type == ("Undecodable" if cls is BadArguments else cls.__name__)
+    if role == "cast" and cls is BadArguments:
+        return error == DROPPED
     return type(error) is cls
 
 

@@ -56,6 +56,7 @@ async def test_the_actors_of_another_node_are_shown(at_foo, bar):
         "supervisor",
         "error",
         "pause",
+        "handler_age",
     ]
     assert [row["name"] for row in (await at_foo("actors", "foo")).data] == ["command"]
 
