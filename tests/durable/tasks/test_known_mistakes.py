@@ -14,12 +14,12 @@ from clusterkit.metrics import Metrics
 from clusterkit.sagas.steps import runner
 from clusterkit.sagas.waits.sleep_watch import LONG_SLEEP
 from clusterkit.testing import simulated
+from tests.durable.tasks.failed_tasks import failed
 from tests.durable.undo.trips import Trip, refuse
 from tests.operation.metrics.samples import total
 from tests.promises import Promise
 
 from .sagas import DAY, STORE, Saga, events, on_both_loops, once
-from .test_stuck_tasks import failed
 
 
 async def stuck_with(sim, saga, seconds=1):

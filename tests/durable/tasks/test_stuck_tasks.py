@@ -23,18 +23,13 @@ from clusterkit.metrics import Metrics
 from clusterkit.sagas import stuck_count
 from clusterkit.sagas.task_result import MAX_LINE, stored_line
 from clusterkit.store.tasks.step_rows import OPEN, STUCK, Step, step_id
+from tests.durable.tasks.failed_tasks import failed
 from tests.durable.tasks.saga_parts import buggy
 from tests.durable.tasks.sagas import STORE, Facts, Saga, events, on_both_loops, once
 from tests.fronts.aio.running import HERE, until
 from tests.operation.metrics.samples import total
 from tests.promises import Promise
 from tests.store.nodes import node_with
-
-
-async def failed(saga):
-    which = TaskFilter(None, None, only_failed=True)
-    work = partial(select, which, ("", "", 0), 9, str)
-    return await saga.node.store.database().read_in_background(work)
 
 
 async def deploy(saga, cls, **options):
