@@ -126,15 +126,15 @@ async def test_a_delivery_does_nothing_just_before_the_time_or_again_after_it(si
 async def test_a_crash_around_the_commit_neither_loses_nor_doubles_a_reminder(sim):
     alarm = await Script().start(sim)
     alarm.store.latency(0.1)
-    for n in range(6):
+    for n in range(12):
         await alarm.do((f"a{n}", {"after": 0.5}))
         await until(lambda n=n: alarm.runs and alarm.runs[-1][0].name == f"a{n}")
-        await trio.sleep(n * 0.05)
+        await trio.sleep(max(0, n - 6) * 0.05)
         await sim.crash("h")
         alarm.at(await sim.restart("h"))
         await sim.skip(30)
-    assert await alarm.rung() == [f"a{n}" for n in range(6)]
-    assert 6 < len(alarm.runs) < 12  # some crashes came before the commit, some after
+    assert await alarm.rung() == [f"a{n}" for n in range(12)]
+    assert 12 < len(alarm.runs) < 24  # some crashes came before the commit, some after
 
 
 @Promise("missed-reminders-coalesce")

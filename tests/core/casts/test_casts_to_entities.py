@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 import pytest
 import trio
 
@@ -125,7 +127,7 @@ class Gated(Entity):
     """Is busy with its first cast until `gate` is set."""
 
     gate: trio.Event
-    got: list
+    got: ClassVar[list]
 
     @cast
     async def put(self, number):

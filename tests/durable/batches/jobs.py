@@ -9,6 +9,7 @@ A job returns those ids and the results of its children, so the audit knows what
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -196,6 +197,10 @@ def worker_class(
             everything = partial(together, branches, gathers=job.waits == "gather")
             if job.waits == "race":
                 await first([everything, partial(run.sleep, "patience", job.patience)])
+            elif job.waits == "timer" and is_saga:  # it may have no timer of the loop
+                with suppress(TimeoutError):
+                    async with run.timeout("patience", job.patience):
+                        await everything()
             elif job.waits == "timer":
                 await ends_within(job.patience, everything)
             else:

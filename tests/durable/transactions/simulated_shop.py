@@ -144,8 +144,14 @@ class Order(aio.DurableEntity[list[int]], kind="order"):
         await run.step("twice", self.twice_and_fail)
         async with run.turn():
             await attempt("fixed")
-            await attempt(self.message_id)
-            await attempt(f"{self.message_id}/stock")
+
+    @call
+    def use_random_id(self) -> None:
+        self.send_after(0, "now")
+
+    async def handle_info(self, message) -> None:
+        await attempt(self.message_id)
+        await attempt(f"{self.message_id}/stock")
 
 
 class OnTrio(DurableEntity[list[int]], kind="on-trio"):

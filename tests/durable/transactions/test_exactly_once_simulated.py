@@ -98,6 +98,8 @@ async def test_one_id_twice_in_a_turn_is_refused(sim):
 async def test_each_try_of_a_step_is_checked_and_a_random_id_is_refused(sim):
     order = await open_shop(sim)
     await order.call(Order.start_mistakes)
+    await until(lambda: len(World.seen) == 7)
+    await order.call(Order.use_random_id)
     await until(lambda: len(World.seen) == 9)
     seen = World.seen
     assert seen[:3] == seen[3:6]
