@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from itertools import zip_longest
 from math import inf
 from random import Random
+from typing import ClassVar
 from unittest.mock import patch
 
 import trio
@@ -330,6 +331,7 @@ class Player:
             "mailbox_policy": program.policy,
             "pause_for_a_while": self.pause,
         }
+        members["__annotations__"] = dict.fromkeys(members, ClassVar)
         worker = type("Worker", (Worker,), members)
         self.keyed = type("Keyed", (Worker, Entity), members)
         actors = {"x": worker, "y": worker}
