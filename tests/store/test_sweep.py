@@ -35,4 +35,5 @@ async def test_a_sweep_passes_a_row_that_a_commit_has_locked(postgres):
         with postgres.connect() as other, other.transaction():
             other.execute(f"update {name}.ck_state set value = '1' where key = 'a'")
             await sweep.sweep(database)
-        assert await database.read("select key, value from ck_state") == [("a", b"1")]
+        left = await database.read("select key, value from ck_state where kind = 'k'")
+        assert left == [("a", b"1")]

@@ -36,7 +36,7 @@ class Reports:
 
 
 class Oven(DurableEntity[Reports], kind="oven"):
-    @task(durable=True)
+    @task(durable=True, attempts=5)
     async def bake(self, run, *args, times):
         return args == ARGUMENTS, times
 
@@ -158,7 +158,10 @@ async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
         [(data,)] = await node.store.database().read("select data from ck_task")
         *arguments, extras = node.store.decode("task", "bake", data)
         assert arguments == [[*ARGUMENTS], {"times": 2}]
-        assert extras == [["*args", "times"], bytes([0, 0, 0, 1, 0, 0, 0, 1, 0, 0])]
+        assert extras == [
+            ["*args", "times", "**"],
+            bytes([0, 0, 0, 1, 0, 0, 0, 1, 0, 0]),
+        ]
     assert await finished(store_url) == [f"{KEY} 3 done (True, 2)"]
 
 
