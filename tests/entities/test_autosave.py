@@ -97,7 +97,9 @@ async def test_more_entities_than_fit_into_a_batch_are_saved(sim):
     a = await host(sim)
     await each(range(1100), lambda n: cart(a, f"k{n}").call(Busy.quick, n))
     await trio.sleep(SOON)
-    assert sim.store(STORE).execute("select count(*) from ck_state") == [(1100,)]
+    assert sim.store(STORE).execute(
+        "select count(*) from ck_state where kind <> '_fields'"
+    ) == [(1100,)]
 
 
 FAULTS = {
