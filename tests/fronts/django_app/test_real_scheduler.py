@@ -181,7 +181,7 @@ def test_a_removed_entry_loses_its_times_also_across_a_rollback(
     wait_for_later_time(shop, "news")
     stop(host)
     wait_for_later_time(shop, "news")
-    assert '"warnings": []' in old.manage("clusterkit", "store", "check")
+    assert '"ok": true' in old.manage("clusterkit", "store", "check")
     assert "_entry" not in shop.read("beside.log")
     stop(beside)
     assert shop.query(f"{names} where kind = '_entry'") == [("news",)]
