@@ -154,7 +154,7 @@ def orders_end_whole(journal):
 
 
 def _is_kept_by_child(journal, order):
-    """Return whether an order is whole up to a child of which it has not said whether it is final."""
+    """Return whether an order is complete up to a child that was started without `final=`."""
     ledger, parts = Ledger(journal), _in_sequence(order)
     unsaid = {
         journal.program.node(name)

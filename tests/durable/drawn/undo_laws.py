@@ -18,8 +18,8 @@ class Undoing:
     Attributes:
         names: The steps and children with an undo that it has reached.
         finals: Its final steps and children that it has reached.
-        unsaid: Its children whose own final steps have acted, and of which it has not said
-            whether they are final. Until it does, they count as such.
+        unsaid: The children that it has started without `final=`, and whose own final steps
+            have acted. They count as final until a deploy adds that option.
         requests: How often an operator has cancelled it. Each time may skip one thing.
     """
 
