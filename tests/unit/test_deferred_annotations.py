@@ -57,6 +57,7 @@ class Order:
 class Line(TypedDict):
     count: int
     price: Decimal
+    product: Product
 
 
 @simulated(seeds=[0])
@@ -81,8 +82,9 @@ def test_a_field_of_an_unknown_type_stays_text_as_on_earlier_pythons():
         "price": "Decimal | None",
         "limits": "dict[str, Decimal]",
     }
-    assert fits({"count": 1, "price": "any"}, Line)
+    assert fits({"count": 1, "price": 1, "product": "any"}, Line)
     assert not fits({"count": "many", "price": 1}, Line)
+    assert not fits({"count": 1, "price": "any"}, Line)  # the standard name is known
 
 
 def test_jobs_and_factories_are_accepted():
