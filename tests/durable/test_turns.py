@@ -444,8 +444,10 @@ async def test_an_alias_of_the_state_fails_in_a_simulation(sim, refuses):
             return self.notes is self.state.notes
 
     ref = await diary(sim, Aliasing)
-    await in_order(ref.call(Aliasing.remember))
-    assert not await ref.call(Aliasing.is_alias)
+    if refuses:  # the next turn finds it
+        await in_order(ref.call(Aliasing.remember))
+    with pytest.raises(RemoteFault, match=r"self\.notes is the same list"):
+        await ref.call(Aliasing.is_alias if refuses else Aliasing.remember)
 
 
 # What others see of a turn

@@ -9,7 +9,7 @@ import trio
 
 from clusterkit import Entity, call, cast
 from clusterkit.entities.saving.autosave import INTERVAL
-from clusterkit.errors import NotSaved, RemoteFault
+from clusterkit.errors import EncodeError, NotSaved, RemoteFault
 from clusterkit.testing import simulated
 from tests.entities.saves import STORE, errors, row
 from tests.promises import Promise
@@ -245,15 +245,27 @@ async def test_a_counter_moves_with_its_key_without_a_store(sim):
 
 @Promise("save-is-never-lost")
 @once
-async def test_a_load_that_keeps_the_plain_value_is_an_error_and_loses_nothing(
-    sim, caplog
-):
+async def test_a_load_that_keeps_the_plain_value_is_an_error_and_loses_nothing(sim):
     cls = tally(lambda: defaultdict(int), lambda value: value)
     a = await host(sim, cls)
-    assert await cart(a).call(cls.add, "x") == 1
-    assert errors(caplog) == ["load_changes_type"]
-    await until(lambda: counts(a).active == 0)
-    assert await cart(a).call(cls.add, "x") == 2
+    for count in 1, 2:
+        with pytest.raises(
+            EncodeError, match=r"has run.*defaultdict.*let load convert"
+        ):
+            await cart(a).call(cls.add, "x")
+        await trio.sleep(60)
+        assert (counts(a).active, await row(a)) == (1, {"x": count})
+    with pytest.raises(EncodeError):
+        await cart(a).call(cls.add, "x")
+    await sim.stop("a")
+    cls = tally(lambda: defaultdict(int), lambda value: defaultdict(int, value))
+    assert await cart(await host(sim, cls)).call(cls.add, "x") == 4
+
+
+@once
+async def test_a_load_may_drop_the_part_that_has_a_subclass(sim):
+    cls = tally(lambda: {"cache": defaultdict(int)}, lambda v: v | {"cache": None})
+    assert await cart(await host(sim, cls)).call(cls.add, "x") == 1
 
 
 @pytest.mark.parametrize("store", [STORE, None])

@@ -18,6 +18,11 @@ UNUSED: Final = "the running release must not use it"
 MIGRATED: Final = "it is migrated"
 NEW_VERSION: Final = "raise the version, and migrate it"
 TWICE: Final = "no order is safe, and it takes two deploys or more"
+AS_ROLLBACK: Final = (
+    "is stored in items of lists, and its removal looks like a rollback, so a call that "
+    "replaces such an item will raise NewerState; if the field is gone for good, raise the "
+    "version, and drop it in migrate"
+)
 
 
 class DeployOrder(Enum):
