@@ -160,10 +160,15 @@ def test_those_limits_excuse_no_other_return(rings, history):
     [
         ("e.find(c) a.find(e)", "ab cde f", "c"),
         ("d.update(d) d.update(d) d.remove(c) a.insert(c)", "ab c d e f", "cd"),
-        ("d.remove(c) a.insert(c) a.insert(d)", "a b cd e f", "bc"),
-        ("e.find(c) f.find(c) c.leave() d.leave() a.meet(e)", "aef b c d", "b"),
+        ("d.remove(c) a.insert(c) d.insert(a)", "ac b d e f", "bd"),
+        ("e.find(c) f.find(c) c.leave() d.leave() a.find(e)", "ab c d ef", "e"),
     ],
-    ids=["discovery", "an insert fails", "an insert expels", "a side is replaced"],
+    ids=[
+        "discovery",
+        "an insert fails",
+        "inserts in both directions",
+        "a side is replaced",
+    ],
 )
 def test_meet_is_the_remedy_for_each_limit_of_a_split_ring(history, views, missing):
     """docs/reference/cluster.md has them, under "When a ring has split in two"."""

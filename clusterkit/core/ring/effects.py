@@ -109,6 +109,24 @@ class RemovedFromRing:
 
 
 @frozen
+class Refused:
+    """The state of `peer` was not merged, because that would have expelled `members`.
+
+    They belong to this node's ring or to that of `peer`.
+    """
+
+    peer: str
+    members: tuple[str, ...]
+
+
+@frozen
+class Declined:
+    """The ring of `peer` still listed this node, which stays in its present ring."""
+
+    peer: str
+
+
+@frozen
 class CloseLinks:
     """Close the links to these nodes: they are no longer members.
 
@@ -143,6 +161,8 @@ Effect: TypeAlias = (
     | Conflict
     | LeftRing
     | RemovedFromRing
+    | Refused
+    | Declined
     | CloseLinks
     | CountDrop
 )

@@ -352,6 +352,14 @@ class Membership:
         operations.meet(step, peer, if_wanted=if_wanted)
         return step.finish()
 
+    def confirm(self, names: Iterable[str]) -> list[Effect]:
+        """Make the `members` of a `Refused` members anew, so that a meeting keeps them."""
+        step, known = self._step("join"), self.state.entries
+        self._local.confirm(name for name in names if name in known)
+        step.send_state(name for name in self.others if not known.is_member(name))
+        step.spread(known)
+        return step.finish()
+
     def receive(
         self,
         sender: str,

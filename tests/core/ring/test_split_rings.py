@@ -267,3 +267,65 @@ def test_a_node_that_returns_brings_the_removal_that_only_it_knows(sim_seed):
         assert await settled_rings(sim) == ["abd"]
 
     simulate(main, seed=sim_seed)
+
+
+@Promise("membership-is-stable")
+@pytest.mark.parametrize("inserts", [["d", "e"], ["e", "d"], ["de"]], ids=" ".join)
+def test_the_nodes_of_one_side_are_inserted_into_the_other(sim_seed, inserts):
+    async def main(sim):
+        a, *_, e = await split_in_two(sim)
+        if len(inserts) > 1:
+            await e.gossip.remove("d")
+            await quiet(sim)
+        for names in inserts:
+            await a.gossip.minsert(map(at, names))
+            await quiet(sim)
+        assert rings(sim) == ["abcde"]
+
+    simulate(main, seed=sim_seed)
+
+
+async def replace_small_side(sim, generations):
+    """Split a ring, and replace de by each group of nodes in turn."""
+    await split_in_two(sim)
+    old = "de"
+    for new in generations:
+        for name in new:
+            await (await sim.start(name)).meet(at(old[0]))
+        await quiet(sim)
+        for name in old:
+            await sim.nodes[name].gossip.leave()
+            await sim.stop(name)
+        old = new
+    assert await settled_rings(sim) == ["abc", old]
+
+
+@Promise("meeting-makes-one-ring", "membership-is-stable")
+@pytest.mark.parametrize("generations", ["mn", "xy mn", "xy de"])
+@pytest.mark.parametrize("asker", ["old", "new"])
+def test_a_meeting_with_a_replaced_side_expels_nobody(sim_seed, generations, asker):
+    async def main(sim):
+        await replace_small_side(sim, generations.split())
+        new = generations[-2:]
+        one, other = ("a", new[0]) if asker == "old" else (new[0], "a")
+        async with listening(sim.nodes["b"], Removed) as expelled:
+            assert await sim.nodes[one].meet(at(other))
+            assert (await settled_rings(sim), expelled) == (["abc" + new], [])
+
+    simulate(main, seed=sim_seed)
+
+
+@Promise("membership-is-stable")
+@pytest.mark.parametrize("pair", ["am", "ma"])
+def test_a_seed_on_a_replaced_side_is_refused_until_a_meeting(sim_seed, pair, caplog):
+    async def main(sim):
+        await replace_small_side(sim, ["mn"])
+        node = sim.nodes[pair[0]]
+        node.gossip.seek([at(pair[1])])
+        await until(lambda: f"would expel a, b, c; `meet` {pair[1]}" in caplog.text)
+        await trio.sleep(20)
+        assert rings(sim) == ["abc", "mn"]
+        await node.meet(at(pair[1]))
+        assert await settled_rings(sim) == ["abcmn"]
+
+    simulate(main, seed=sim_seed)
