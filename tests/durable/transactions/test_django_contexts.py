@@ -17,7 +17,7 @@ from django import conf
 from django.apps import apps
 from django.core.cache import CacheHandler
 from django.core.cache.backends.redis import RedisCache
-from django.db import connection
+from django.db import ConnectionHandler, connection
 from django.utils import timezone, translation
 
 from clusterkit import Entity, GenServer, Middleware, aio, blocking, call, cast, stream
@@ -166,6 +166,33 @@ def test_a_message_does_not_bring_up_the_language_that_started_an_actor(cls):
     # Before 3.12, asgiref lets an actor keep the values with which it was started.
     assert own == SITE or not hasattr(sys.modules["asgiref.local"], "_Storage")
     assert watcher.seen == [SITE, own, own, SITE] * 2
+
+
+@pytest.mark.usefixtures("_settings")
+@pytest.mark.parametrize("base", [GenServer, aio.GenServer])
+@pytest.mark.parametrize("how", ["plain", "waiting"])
+def test_an_actor_keeps_its_caches_and_connections_but_no_language(base, how):
+    class Shop(base):
+        @call
+        def plain(self):
+            used.append((caches["default"], databases["default"], locale()))
+            translation.activate(CUSTOMER[0])
+            timezone.activate(CUSTOMER[1])
+
+        @call
+        async def waiting(self):
+            self.plain()
+
+    async def main():
+        async with aio.create_cluster(**NODE, run_in="loop") as node:
+            shop = await node.start("shop", Shop)
+            for _ in range(3):
+                await shop.call(getattr(Shop, how))
+
+    used, caches = [], CacheHandler(conf.global_settings.CACHES)
+    databases = ConnectionHandler({"default": {"ENGINE": "django.db.backends.sqlite3"}})
+    asyncio.run(main())
+    assert used == [(*used[0][:2], SITE)] * 3
 
 
 class TenantCache(RedisCache):
