@@ -138,6 +138,45 @@ def pay():
     is_public = tracker.tenant.get() is tracker.PUBLIC
     return [scope["trace"], scope["events"], is_public, tracker.Client.is_closed]
 """
+NUMBERS = """
+import contextvars, decimal, numpy
+
+currency = contextvars.ContextVar("currency", default="none")
+
+def choose(rounding, name):
+    decimal.getcontext().rounding = rounding
+    numpy.seterr(divide="call"), numpy.seterrcall(refuse), numpy.set_printoptions(precision=2)
+    currency.set(name)
+
+def refuse(*_):
+    raise ZeroDivisionError
+
+def seen():
+    try:
+        quotient = str(numpy.float64(1) / 0)
+    except ZeroDivisionError:
+        quotient = "refused"
+    third = str(numpy.array([1 / 3]))
+    return [str(round(decimal.Decimal("0.125"), 2)), quotient, third, currency.get()]
+"""
+COUNTS = """
+import decimal, numpy, numbers_of_shop
+from shop.jobs import task
+{}
+
+@task
+def count():
+    seen = numbers_of_shop.seen()
+    numbers_of_shop.choose(decimal.ROUND_DOWN, "of an earlier task")
+    numpy.seterr(divide="ignore"), numpy.set_printoptions(precision=4)
+    return seen
+
+@task
+def import_late():
+    import money
+"""
+MONEY = "import numbers_of_shop; numbers_of_shop.choose('ROUND_HALF_UP', 'EUR')"
+CHOSEN = ["0.13", "refused", "[0.33]", "EUR"]
 READS = """
 import os
 from django.core.cache import caches
@@ -218,6 +257,56 @@ def test_what_a_module_sets_stays_with_its_tasks(new_project):
     tasks = [shop.module(f"shop.{name}").look for name in ("invoices", "reports")]
     expected = [["0.13", "en-us"], ["0.12", "en-us"]]
     assert [value_of(task) for task in tasks * 2] == expected * 2
+
+
+def shop_with_money(new_project, **imports):
+    """Return a project with a helper that makes settings, and a module for each keyword."""
+    shop = new_project(queues=ONE_WORKER)
+    shop.write("numbers_of_shop.py", NUMBERS)
+    shop.write("money.py", MONEY)
+    for name, line in imports.items():
+        shop.write(f"shop/{name}.py", COUNTS.format(line))
+    return shop
+
+
+@Promise("django-task-context")
+def test_each_task_begins_with_what_the_settings_have_set(new_project):
+    shop = shop_with_money(new_project, reports="")
+    shop.write("settings.py", f"{shop.read('settings.py')}\nimport money")
+    shop.migrate().host()
+    count = shop.module("shop.reports").count
+    assert [value_of(count), value_of(count)] == [CHOSEN] * 2
+
+
+@Promise("django-task-context")
+def test_a_helper_reaches_each_module_that_imports_it_and_no_other(new_project):
+    imports = {"bills": "import money", "reports": "", "refunds": "import money"}
+    shop = shop_with_money(new_project, **imports)
+    shop.migrate().host()
+    tasks = [shop.module(f"shop.{name}").count for name in imports]
+    expected = [CHOSEN, ["0.12", "inf", "[0.33333333]", "none"], CHOSEN]
+    assert [value_of(task) for task in tasks * 2] == expected * 2
+
+
+@Promise("django-task-context")
+def test_a_helper_reaches_a_module_although_a_task_has_imported_it_first(new_project):
+    shop = shop_with_money(new_project, reports="", bills="import money")
+    shop.migrate().host()
+    value_of(shop.module("shop.reports").import_late)
+    assert value_of(shop.module("shop.bills").count) == CHOSEN
+
+
+def test_an_ordinary_module_is_imported_only_by_its_worker(new_project):
+    """The first task imports a module and sets a variable, as one does that binds a logger."""
+    noted = "from shop.jobs import note; note('import', __name__)"
+    shop = shop_with_money(new_project, reports=noted, bills=noted)
+    shop.write(
+        "money.py", "import numbers_of_shop; numbers_of_shop.currency.set('EUR')"
+    )
+    shop.migrate().host()
+    value_of(shop.module("shop.reports").import_late)
+    value_of(shop.module("shop.bills").count)
+    assert len(shop.notes("import", "shop.bills")) == len(["web", "worker"])
 
 
 @Promise("django-task-context")

@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+import sys
 from datetime import UTC, datetime
 from subprocess import PIPE, Popen
 
@@ -208,3 +209,30 @@ def test_the_guard_outlasts_a_timeout_of_the_login_shell():
         clock.wait(60)
         assert guard.poll() is None
     assert guard.returncode == -signal.SIGKILL
+
+
+@pytest.mark.skipif(
+    not hasattr(os, "O_PATH"), reason="only Linux can open such a folder"
+)
+def test_a_worker_need_not_list_its_folder(new_project):
+    shop = new_project(queues=ONE_WORKER).migrate()
+    # Root may list any folder, unless it gives these rights up.
+    drop = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"]
+    if os.geteuid() == 0 and not shutil.which("setpriv"):
+        pytest.skip("root needs setpriv for this")
+    (home := shop.folder / "home").mkdir(0o111)
+    command = [sys.executable, shop.folder / "manage.py", "clusterkit", "run"]
+    command = [
+        *drop * (os.geteuid() == 0),
+        *command,
+        "--host",
+        "127.0.0.1",
+        "--port",
+        "0",
+    ]
+    with Popen(command, cwd=home, env=shop.environment) as host:
+        try:
+            assert outcome(shop.jobs.echo.enqueue()) == DONE
+        finally:
+            host.kill()
+            home.chmod(0o700)
