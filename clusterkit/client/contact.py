@@ -42,7 +42,7 @@ All at once would make each client a client of the nearest node."""
 
 AFTER_LEAVING: Final = 1.0
 """Seconds for which the other nodes come first after the client has left one, because
-that one shuts down, is cut off, or is alone in its ring."""
+that one shuts down, is cut off, was removed, or is alone in its ring."""
 
 RECHECK: Final = 10.0
 """Seconds between two searches for a stand-in, or for a better side of a partition."""
@@ -61,6 +61,8 @@ STAND_INS: Final = 3
 
 RETRY: Final = 1.0
 """Seconds before a subscription that the node has refused is requested again."""
+
+REMOVED: Final = "{} was removed from its ring: let it meet a member, or stop it"
 
 
 class Contact:
@@ -91,6 +93,8 @@ class Contact:
         self._seen: MemberSnapshot | None = None  # from the connected node
         self._source: tuple[str, MemberSnapshot] | None = None
         self._better: NodeInfo | None = None  # a node on a better side than the source
+        # The given nodes that were removed (True), or are alone and host nothing (False).
+        self._outside: dict[str, bool] = {}
         self._is_trusted = False  # whether to trust a source that is alone
         self._failed_tries = trio.lowlevel.ParkingLot()
         self._checking = trio.CancelScope()
@@ -176,6 +180,7 @@ class Contact:
         if self._scope.cancel_called:
             return NodeDown("this client has ended", outcome="not sent")
         why = [str(error) for error in self.failures.values()]
+        why += [REMOVED.format(n) for n, removed in self._outside.items() if removed]
         names = ", ".join(map(str, self._nodes))
         text = f"none of the nodes {names} is connected"
         return NodeDown("; ".join([text, *why]), outcome="not sent")
@@ -278,15 +283,27 @@ class Contact:
         return self._runtime.stream(name, CLIENTS, "members", (), {}, inf)
 
     async def _follow(self, name: str) -> None:
-        """Follow the members as one node sees them; return when it shuts down."""
+        """Follow the members as one node sees them; return if it shuts down or is refused."""
         with trio.CancelScope() as self._following:
             async with self._tables(name) as tables:
                 async for table in tables:
-                    self._take(name, table)
+                    if not self._may_use(name, seen := read_members(table)):
+                        return
+                    self._take(name, seen)
 
-    def _take(self, name: str, table: object) -> None:
+    def _may_use(self, name: str, seen: MemberSnapshot) -> bool:
+        """Return False for a removed node, unless no given node leads to other hosts.
+
+        A removed node would run second copies of the cluster's entities.
+        """
+        self._outside.pop(name, None)
+        if seen.is_removed or (seen.is_alone and not seen.hosts):
+            self._outside[name] = seen.is_removed
+        return not seen.is_removed or all(n.id in self._outside for n in self._nodes)
+
+    def _take(self, name: str, seen: MemberSnapshot) -> None:
         """Take the members that the connected node has sent."""
-        seen = self._seen = read_members(table)
+        self._seen = seen
         if self.node is None or self._better is None or self._better.id in seen.present:
             self._return_to(name, seen)
         self._set(name)

@@ -52,6 +52,7 @@ class MemberSnapshot:
         states: The state of each member, by name.
         hosts: The members that take entities.
         durable: The hosts with durable kinds.
+        is_removed: Whether the node was removed from its ring, and has met nobody since.
     """
 
     name: str
@@ -59,6 +60,7 @@ class MemberSnapshot:
     states: dict[str, str]
     hosts: tuple[Host, ...]
     durable: dict[str, DurableKinds]
+    is_removed: bool
 
     @property
     def is_alone(self) -> bool:
@@ -99,7 +101,8 @@ def read_members(table: Any) -> MemberSnapshot:
         )
         durable = _durable_hosts(table[5])
         ring = HashRing.of(nodes, rfactor, pfactor)
-        return MemberSnapshot(str(name), ring, states, hosts, durable)
+        is_removed = True in table[6:7]
+        return MemberSnapshot(str(name), ring, states, hosts, durable, is_removed)
     except (ValueError, TypeError, LookupError) as error:
         raise ProtocolError(f"the list of members is not valid: {error}") from error
 
