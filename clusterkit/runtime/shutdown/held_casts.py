@@ -30,6 +30,7 @@ class HeldCasts:
         self._runtime = runtime
         self.items: dict[str, list[Item]] = {}
         self._excess: dict[Peer, Excess] = {}
+        self._shares: dict[tuple[str, Peer], tuple[int, int]] = {}  # of `_excess`
         self.choked: dict[str, dict[Peer, Excess]] = {}
         self._total = 0, 0  # casts and bytes of all peers
 
@@ -44,6 +45,8 @@ class HeldCasts:
         if not runtime.backpressure.allows(excess, size, self._total):
             return False
         self._total = self._total[0] + 1, self._total[1] + size
+        casts, sizes = self._shares.get((actor, peer), (0, 0))
+        self._shares[actor, peer] = casts + 1, sizes + size
         self.queue(actor).append((record, peer, size, inf))
         config = runtime.config
         if excess.casts >= config.window_records or excess.bytes >= config.window_bytes:
@@ -52,6 +55,19 @@ class HeldCasts:
                 runtime.spawn(self._repeat_chokes, actor, choked)
             runtime.backpressure.choke(choked, peer, actor, "wait")
         return True
+
+    def discount(self, actor: str, peer: Peer) -> None:
+        """Stop counting a peer's casts for an actor, since they go back.
+
+        They then wait in the peer's outbox. A peer that does not read that is disconnected.
+        """
+        if share := self._shares.pop((actor, peer), None):
+            excess = self._excess[peer]
+            excess.casts, excess.bytes = (
+                excess.casts - share[0],
+                excess.bytes - share[1],
+            )
+            self._total = self._total[0] - share[0], self._total[1] - share[1]
 
     async def _repeat_chokes(self, actor: str, choked: dict[Peer, Excess]) -> None:
         """Keep the senders waiting. The node's start or shutdown limits the wait."""
