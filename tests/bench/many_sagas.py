@@ -51,7 +51,7 @@ class Order(aio.DurableEntity[int], kind="order"):
     async def cancel(self) -> None:
         await self.work.cancel()
 
-    @saga(public=True, grace=0)
+    @saga(public=True, undo=False, grace=0)
     async def work(self, run: TaskRun, case: str, count: int) -> None:
         Seen.begun += 1
         if not Seen.deadline:  # the first host only stores it

@@ -110,7 +110,7 @@ async def test_in_calls_in_repeated_calls_and_in_stored_steps(sim, caplog):
     await assert_declined(card.result(Card.pay))
     assert caught[1:]  # a replay has read the stored step
     assert all(caught)
-    assert "rejection_changed" not in caplog.text
+    assert "task_stuck" not in caplog.text
 
 
 def form_of(error):

@@ -126,7 +126,8 @@ def worker_class(
     Each call awaits `work(job)`. `busy_keys()` returns the keys of the entities with a task.
     """
     base = aio.DurableEntity if on_asyncio else clusterkit.DurableEntity
-    mark = clusterkit.saga if is_saga else partial(task, durable=True)
+    mark = partial(task, durable=True)
+    mark = partial(clusterkit.saga, undo=False) if is_saga else mark
     first = (OnAsyncio if on_asyncio else OnTrio).first
     limits = limits_of(version)
 

@@ -40,7 +40,7 @@ class Mail(DurableEntity[None], kind="mail"):
             await trio.sleep(0.1)
         return f"{self.key} {self.release}"
 
-    @saga(public=True)
+    @saga(public=True, undo=False)
     async def send(self, run, tenant: str) -> str:
         limit = SMTP[tenant] if tenant else None
         return await run.step("send", self.deliver, limit=limit)

@@ -25,7 +25,7 @@ class Job(aio.DurableEntity[bool], kind="job"):
     def finish(self) -> None:
         self.state = True
 
-    @saga(public=True)
+    @saga(public=True, undo=False)
     async def work(self, run, script: str, args: list) -> Any:
         def child(n, script, *args):
             ref = self.node.entity(Job, f"{self.key}/{n}")

@@ -36,7 +36,7 @@ class Batch(DurableEntity[None], kind="payments"):
                 child = self.node.entity(Batch, f"child{n}")
                 nursery.start_soon(run.child, f"part {n}", child, Batch.work, "user", n)
 
-    @saga(public=True, grace=0.1)
+    @saga(public=True, undo=False, grace=0.1)
     async def work(self, run, how: str, number: int) -> None:
         if self.key in BROKEN:
             raise NameError

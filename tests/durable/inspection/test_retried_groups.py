@@ -37,7 +37,7 @@ class Payout(DurableEntity[None], kind="payments"):
             for key in keys:
                 nursery.start_soon(child, key)
 
-    @saga(public=True, grace=0.1)
+    @saga(public=True, undo=False, grace=0.1)
     async def send(self, run) -> None:
         how = self.key.partition("-")[0]
         await run.step("prepare", self.prepare)

@@ -220,7 +220,7 @@ def shop_class(flawed, log, *, is_bad, on_asyncio, set_aside):
         async def plain(self, run, plan):
             await self.deliver(run, plan)
 
-        @saga(public=True)
+        @saga(public=True, undo=False)
         async def transfer(self, run, plan: str, n: int) -> None:
             steps = (f"{what} {n}" for what in ("debit", "credit", "refund"))
             await self.pay(run, Work.of(plan), *steps, BANK)

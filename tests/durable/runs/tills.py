@@ -10,7 +10,7 @@ STORE = "tills.db"
 
 def till_class(world, base=DurableEntity, **options):
     """Return a release of the kind `till`. `world.script` runs at the top of each run."""
-    options = {"public": True, "queue": True} | options
+    options = {"public": True, "queue": True, "undo": False} | options
 
     class Till(base[list[int]], kind="till"):
         idle = 2

@@ -59,7 +59,7 @@ class Shop:
                 await (trio if loop == "trio" else asyncio).sleep(2)
 
         class Bank(base[bool], kind="bank"):
-            @saga(public=True)
+            @saga(public=True, undo=False)
             async def collect(self, run) -> None:
                 await run.until("paid", lambda: self.state)
 

@@ -63,7 +63,7 @@ class Mail(DurableEntity[int], kind="mail"):
             for key in keys:
                 nursery.start_soon(child, key)
 
-    @saga(public=True, grace=0.01)
+    @saga(public=True, undo=False, grace=0.01)
     async def send(self, run) -> None:
         if self.key == "bad":
             raise Rejected("no address")

@@ -37,7 +37,7 @@ class Batches:
                 raise Outage(86_400)
 
         class Document(DurableEntity[Nothing], kind="document"):
-            @saga(public=True)
+            @saga(public=True, undo=False)
             async def read(self, run) -> None:
                 await run.step("fetch", fetch)
                 await run.step(STEP, parse)
