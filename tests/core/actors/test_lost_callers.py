@@ -11,6 +11,7 @@ import clusterkit
 from clusterkit import Config, aio, call
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulated
+from tests.promises import Promise
 
 once = simulated(seeds=[0])
 on_both = pytest.mark.parametrize("front", [clusterkit, aio], ids=["trio", "asyncio"])
@@ -49,6 +50,7 @@ async def attempt(ref, *message):
         await ref.call(*message)
 
 
+@Promise("lost-caller-cancels")
 @on_both
 @pytest.mark.parametrize("kind", ["GenServer", "Entity"])
 @pytest.mark.parametrize(
@@ -70,6 +72,7 @@ async def test_it_ends_down_after_after_the_timeout(sim, front, kind, options, f
     assert ends == [pytest.approx(sent + 20 + DOWN_AFTER, abs=0.2)]
 
 
+@Promise("lost-caller-cancels")
 @on_both
 @pytest.mark.parametrize(
     ("concurrent", "timeout", "reply"),
