@@ -108,10 +108,12 @@ async def test_a_named_tuple_stays_plain_and_claims_no_name(sim):
         x: int
 
     other = NamedTuple("Point", [("y", int)])  # noqa: UP014 - a second class of that name
-    entities = {
-        "cart": keeper(lambda: Point(1), dump=Point),
-        "map": keeper(lambda: other(1), dump=other),
-    }
+
+    class Cart(keeper(lambda: Point(1), dump=Point)):
+        def load(self, value):
+            self.value = Point(*value)
+
+    entities = {"cart": Cart, "map": keeper(lambda: other(1), dump=other)}
     a = await sim.start("a", entities=entities, store="app.db")
     await a.call("cart/k", "fill")
     await trio.sleep(5)

@@ -160,8 +160,8 @@ class RingEffects:
             effects.Conflict: self._conflict,
             effects.LeftRing: self._left,
             effects.RemovedFromRing: self._removed,
-            effects.Refused: self._refused,
-            effects.Declined: self._declined,
+            effects.MergeRefused: self._refused,
+            effects.ReturnDeclined: self._declined,
             effects.CloseLinks: self._close_links,
             effects.CountDrop: self._drop,
         }
@@ -389,10 +389,10 @@ class RingEffects:
         log(logger, logging.WARNING, "removed_from_ring", by=effect.by)
         self._notify(Removed(effect.by))
 
-    def _refused(self, effect: effects.Refused, batch: EffectBatch) -> None:
+    def _refused(self, effect: effects.MergeRefused, batch: EffectBatch) -> None:
         self.dropped["foreign"] += 1
 
-    def _declined(self, effect: effects.Declined, batch: EffectBatch) -> None:
+    def _declined(self, effect: effects.ReturnDeclined, batch: EffectBatch) -> None:
         log(logger, logging.WARNING, "former_ring_declined", peer=effect.peer)
 
     def _close_links(self, effect: effects.CloseLinks, batch: EffectBatch) -> None:

@@ -109,7 +109,7 @@ class RemovedFromRing:
 
 
 @frozen
-class Refused:
+class MergeRefused:
     """The state of `peer` was not merged, because that would have expelled `members`.
 
     They belong to this node's ring or to that of `peer`.
@@ -120,7 +120,7 @@ class Refused:
 
 
 @frozen
-class Declined:
+class ReturnDeclined:
     """The ring of `peer` still listed this node, which stays in its present ring."""
 
     peer: str
@@ -161,8 +161,8 @@ Effect: TypeAlias = (
     | Conflict
     | LeftRing
     | RemovedFromRing
-    | Refused
-    | Declined
+    | MergeRefused
+    | ReturnDeclined
     | CloseLinks
     | CountDrop
 )

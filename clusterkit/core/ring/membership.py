@@ -353,7 +353,7 @@ class Membership:
         return step.finish()
 
     def confirm(self, names: Iterable[str]) -> list[Effect]:
-        """Make the `members` of a `Refused` members anew, so that a meeting keeps them."""
+        """Make the `members` of a `MergeRefused` members anew, so that a meeting keeps them."""
         step, known = self._step("join"), self.state.entries
         self._local.confirm(name for name in names if name in known)
         step.send_state(name for name in self.others if not known.is_member(name))
