@@ -137,7 +137,7 @@ class Contact:
         backoff = Backoff(config.backoff_first, RETRY, inf, RETRY)
         while True:
             order = rng.sample(self._nodes, len(self._nodes))
-            order.sort(key=lambda node: node != self._better)
+            order.sort(key=lambda node: (node != self._better, self._is_removed(node)))
             name = await self._first_up(order)
             try:
                 await self._follow(name)
@@ -239,9 +239,13 @@ class Contact:
                 nursery.cancel_scope.cancel()
 
             for place, node in enumerate(order):
-                late = AFTER_LEAVING if node.id == self._left else 0.0
+                is_late = node.id == self._left or self._is_removed(node)
+                late = AFTER_LEAVING if is_late else 0.0
                 nursery.start_soon(dial, node, place * STAGGER + late)
         return found[0]
+
+    def _is_removed(self, node: NodeInfo) -> bool:
+        return self._outside.get(node.id, False)
 
     async def _dial(self, node: NodeInfo) -> None:
         """Dial one node until it is connected."""

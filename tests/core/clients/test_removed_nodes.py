@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 import trio
 
-from clusterkit import Entity, call, cast
+from clusterkit import Entity, call, cast, create_cluster
 from clusterkit.errors import NodeDown
+from clusterkit.node.client_server import ClientServer
 from clusterkit.testing import simulated
 from tests.core.clients.counters import Counter, client_of
+from tests.durable.hosts import COOKIE, environment
+from tests.promises import Promise
 from tests.sim.rings import form, until
 
 once = simulated(seeds=[0])
@@ -51,6 +56,19 @@ async def test_new_clients_pass_over_a_removed_node(sim, names):
             assert (await visit(client))[1] == n
             assert await client.call(f"counter@{names[-1]}", "where") == names[-1]
         assert sim.now - began < 0.5
+
+
+@once
+async def test_removed_nodes_do_not_take_turns_ahead_of_a_member(sim):
+    a, *_ = await form(sim, "abcd", entities=[Visits])
+    await trio.sleep(6)
+    await a.gossip.mremove(["b", "c", "d"])
+    await trio.sleep(3)
+    for n in range(1, 9):
+        sim.platform(name := f"script{n}")
+        sim.network.delay(name, "a", 0.06)
+        async with client_of(sim, "abcd", name) as client:
+            assert client.connected_to == "a"
 
 
 @once
@@ -106,3 +124,39 @@ async def test_clients_use_nodes_that_have_removed_each_other(sim):
     await trio.sleep(3)
     async with client_of(sim, "ab") as client:
         assert (await visit(client))[1] == 1
+
+
+@Promise("neighbouring-releases-cooperate")
+@once
+async def test_a_client_reads_a_list_of_members_with_six_items(sim, monkeypatch):
+    """The previous release does not say whether a node was removed."""
+    members = ClientServer._members
+    monkeypatch.setattr(ClientServer, "_members", lambda self: members(self)[:6])
+    await form(sim, "ab", entities=[Visits])
+    async with client_of(sim, "a") as client:
+        assert client.ring.number_nodes() == 2
+        assert (await visit(client))[1] == 1
+
+
+OLD_CLIENT = """
+import os, sys
+from clusterkit import blocking
+
+cookie = os.environ["CLUSTERKIT_COOKIE"]
+with blocking.create_client("old", nodes=sys.argv[1:], cookie=cookie) as client:
+    print(*client.call("visits/home", "get", timeout=60))
+"""
+
+
+@Promise("neighbouring-releases-cooperate")
+async def test_a_client_of_the_previous_release_reads_the_list(
+    previous_release, tmp_path
+):
+    async with create_cluster("a", port=0, cookie=COOKIE, entities=[Visits]) as a:
+        script = await trio.run_process(
+            [sys.executable, "-c", OLD_CLIENT, str(a.address)],
+            env=environment(previous_release),
+            cwd=tmp_path,
+            capture_stdout=True,
+        )
+    assert script.stdout.split() == [b"a", b"0"]
