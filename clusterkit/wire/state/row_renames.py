@@ -13,7 +13,7 @@ from clusterkit.errors import DecodeError
 from clusterkit.wire.state.objects import describe_rename
 from clusterkit.wire.state.rename_detector import build_and_compare
 from clusterkit.wire.values.class_codecs import Findings
-from clusterkit.wire.values.registration import field_names, names_of
+from clusterkit.wire.values.registration import names_of
 
 if TYPE_CHECKING:
     from clusterkit.wire.values.class_codecs import Conversion, Declared, Reader
@@ -52,7 +52,7 @@ class RowRenames(Findings):
 
     def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
         """Build an instance, and note its suspects."""
-        if type(content) is not dict or content.keys() >= field_names(cls):
+        if type(content) is not dict:
             return how.build(content, reader)
         return build_and_compare(cls, how, content, reader, self._note)
 
@@ -63,6 +63,8 @@ class RowRenames(Findings):
 
     def refuse(self, what: str = "a stored value") -> None:
         """Raise `DecodeError` if a suspect is a renamed field."""
+        if not self.suspects:
+            return
         renamed = [s for s in self.suspects if s.is_renamed(self._reader.declared)]
         if renamed:
             cls, unknown, lacking = min(renamed, key=str)
