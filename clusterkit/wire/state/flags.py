@@ -8,6 +8,7 @@ is a `str` subclass that holds its flags, so they follow their member through `m
 from __future__ import annotations
 
 import json
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
 
@@ -60,10 +61,12 @@ def without_flags(plain: Any) -> Any:
 
 
 def _flagged_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    return {
-        flagged(name.removesuffix(_SUFFIX), UNSET) if _SUFFIX in name else name: item
-        for name, item in members
-    }
+    return {_unset(name) if _SUFFIX in name else name: item for name, item in members}
+
+
+@lru_cache(maxsize=1024)
+def _unset(suffixed: str) -> str:
+    return flagged(suffixed.removesuffix(_SUFFIX), UNSET)
 
 
 _parse_flagged: Final = json.JSONDecoder(object_pairs_hook=_flagged_object).decode

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 _MICROSECOND: Final = timedelta(microseconds=1)
 _UTC_OFFSET: Final = "+00:00"
 
+_WRITTEN: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z?")
+"""A time in UTC or without a zone, as a row has it."""
+
 # `fromisoformat` alone would read `2026-07-01+02:00` as two o'clock, and `10.5` as 10:00.
 _STAMP: Final = re.compile(r"(\d{4}-?(?:\d\d-?\d\d|W\d\d-?\d))(?:(?:T|_| +)(.+))?")
 _CLOCK: Final = re.compile(
@@ -62,6 +65,8 @@ def _text_of_datetime(moment: datetime) -> str:
 
 
 def _datetime_of_text(text: str) -> datetime:
+    if _WRITTEN.fullmatch(text):
+        return datetime.fromisoformat(text)
     stamp, *zones = text.replace("]", "").split("[")
     day, clock = _groups(_STAMP, stamp)
     clock = _iso_clock(clock or "00")
