@@ -23,7 +23,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
             port=0,
             entities=[Batch, documents],
             store="batches.db",
-            config=Config(max_entities=2500),  # bounds the memory of a large batch
+            config=Config(max_entities=2500),  # bounds the memory in an outage, too
         )(app) as state:
             yield state
     pool().shutdown()
