@@ -60,21 +60,46 @@ async def test_batches_of_two_hosts(postgres, postgres_url, deadlocks, knows_a):
     assert (deadlocks(), types.count(int), types.count(Stale)) == (0, 3, 2)
 
 
-async def test_a_commit_and_the_scheduler_of_reminders(
-    postgres, postgres_url, deadlocks
-):
-    def parts(names):
-        rows = {name: [ReminderRow("k", "a", name, 1, 0, 0, 1)] for name in names}
-        return reminder_rows("k", "a", rows)
+def reminders(names, due=1):
+    return {name: [ReminderRow("k", "a", name, due, 0, 0, due)] for name in names}
 
+
+@pytest.mark.parametrize(
+    ("changes", "cleared"),
+    [
+        (reminders("za"), False),
+        ({"z": [], "a": []}, False),
+        (reminders("z"), True),
+        ({}, True),
+    ],
+    ids=["set", "cancel", "clear and set", "clear"],
+)
+async def test_a_commit_and_the_scheduler_of_reminders(
+    postgres, postgres_url, deadlocks, changes, cleared
+):
     async with opened(postgres_url) as (tables, database):
-        await commit(tables, "a", rows=parts("amz"))
+        await commit(tables, "a", rows=reminder_rows("k", "a", reminders("zma")))
         requests = [ChangeRequest(("a", name), lambda old, _: old) for name in "amz"]
+        rows = reminder_rows("k", "a", changes, cleared=cleared)
         await meet(
             postgres,
             database,
             "select from ck_reminder where name = 'm' for update",
             partial(database.transact, partial(change_all, "k", requests)),
-            partial(commit, tables, "a", rows=parts("za")),
+            partial(commit, tables, "a", rows=rows),
         )
     assert deadlocks() == 0
+
+
+async def test_a_commit_locks_only_the_reminders_that_it_changes(
+    postgres, postgres_url
+):
+    async with opened(postgres_url) as (tables, database):
+        await commit(tables, "a", rows=reminder_rows("k", "a", reminders("amz")))
+        table = f"{database.location.prefix}reminder"
+        with postgres.connect() as holder:
+            holder.execute(f"begin; select from {table} where name = 'm' for update")
+            changes = reminders("a", due=2) | {"z": []}
+            await commit(tables, "a", rows=reminder_rows("k", "a", changes))
+        left = await database.read("select name, due from ck_reminder order by name")
+    assert left == [("a", 2), ("m", 1)]
