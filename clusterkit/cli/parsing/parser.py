@@ -12,6 +12,7 @@ import re
 import textwrap
 from contextlib import contextmanager, suppress
 from dataclasses import astuple, replace
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from clusterkit.cli.errors import UsageError
@@ -259,11 +260,7 @@ def _parse(
     if command is not None and command.view is View.OWNERS:
         hint += f"\n{command.details}"  # users take `find` for a search
     about_options = hint if command is None or not program else f"{hint}\n{_SEE}"
-    parser = _Parser(hint, about_options)
-    for option in (*common, *own):
-        parser.add(option)
-    for argument in arguments:
-        parser.add_positional(argument)
+    parser = _parser_for((*common, *own), arguments, hint, about_options)
     with _hinting(hint):
         spelled = _spell_nodes(words, (*common, *own), arguments)
     # Options may stand between arguments: `minsert a h 1 -f b h 2`.
@@ -292,6 +289,25 @@ def _parse(
         )
 
 
+@cache
+def _parser_for(
+    options: tuple[Option, ...],
+    arguments: tuple[Argument, ...],
+    hint: str,
+    about_options: str,
+) -> _Parser:
+    """Return the parser of a command. Building it costs more than all else in a script's line.
+
+    argparse changes a parser during a parse, so only one thread may use it.
+    """
+    parser = _Parser(hint, about_options)
+    for option in options:
+        parser.add(option)
+    for argument in arguments:
+        parser.add_positional(argument)
+    return parser
+
+
 @contextmanager
 def _hinting(hint: str) -> Iterator[None]:
     """Add `hint` to a `UsageError` that has none."""
@@ -318,7 +334,8 @@ def _spell_nodes(
     )
     spelled, rest = [""], list(words)
     while rest:
-        kind, (node, size) = kinds.get(spelled[-1]), _first_node(rest)
+        kind = kinds.get(spelled[-1])
+        node, size = _first_node(rest) if apart or kind else (None, 0)
         if node and kind is WordKind.ADDRESS:
             spelled.append(str(node))
         elif node and kind is None and apart:
@@ -463,7 +480,8 @@ class _Parser(argparse.ArgumentParser):
     """
 
     def __init__(self, hint: str, about_options: str) -> None:
-        super().__init__(prog=PROGRAM, add_help=False, allow_abbrev=False)
+        # Without a `usage`, argparse would compose one for each line, although it is never shown.
+        super().__init__(prog=PROGRAM, usage="", add_help=False, allow_abbrev=False)
         self._hint = hint
         self._about_options = about_options
         self._flags: list[str] = []

@@ -430,3 +430,15 @@ def test_the_setting_takes_each_form_of_a_node(monkeypatch):
     monkeypatch.setenv("CLUSTERKIT_MEET", "a@h:1, b h:2, c ::1 3")
     seeds = load_settings(name="foo")["meet"]
     assert [*map(str, seeds)] == ["a@h:1", "b@h:2", "c@[::1]:3"]
+
+
+def test_lines_share_a_parser_but_no_values(monkeypatch):
+    bare = ["call", "echo", "ping"]
+    expected = parse_line(bare)
+    monkeypatch.delattr("clusterkit.cli.parsing.parser._Parser")
+    parse_line(bare).values["args"].append("changed")
+    assert parse_line([*bare, "--json", "1"]).values["args"] == [1]
+    for wrong in ["call"], [*bare, "--timeout"]:
+        with pytest.raises(UsageError):
+            parse_line(wrong)
+    assert parse_line(bare) == expected
