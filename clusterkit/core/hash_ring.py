@@ -12,7 +12,13 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any, TypeVar, overload
 
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
-from clusterkit.core.hash_ring_index import EMPTY, RingIndex, point_of, point_text
+from clusterkit.core.hash_ring_index import (
+    EMPTY,
+    RingIndex,
+    differ_little,
+    point_of,
+    point_text,
+)
 from clusterkit.core.hash_ring_validation import (
     check_number,
     check_weight,
@@ -36,9 +42,9 @@ class HashRing:
     where a node is placed, not its address.
 
     Every operation returns a new ring, or the same ring if nothing changed. Positions
-    are sorted at the first lookup. If the ring was made from one that is sorted
-    already, only the differences are inserted. So a chain of inserts is cheap, and so
-    is one insert between lookups.
+    are sorted at the first lookup. Similar rings that were made from one another share
+    that work, and only their differences are inserted. So a chain of inserts is cheap,
+    and so is one insert between lookups.
 
         >>> ring = HashRing(rfactor=3)
         >>> for port, name in enumerate(["foo", "bar", "baz"], 7022):
@@ -77,7 +83,7 @@ class HashRing:
 
     _members: Mapping[str, tuple[NodeInfo, int]]
     _index: RingIndex | None
-    _base: RingIndex
+    _base: HashRing | None  # the ring from whose index this one's may be derived
 
     def __init__(
         self, rfactor: int = DEFAULT_WEIGHT, pfactor: int = DEFAULT_PFACTOR
@@ -90,7 +96,7 @@ class HashRing:
         self._pfactor = pfactor
         self._members = {}
         self._index = None
-        self._base = EMPTY
+        self._base = None
 
     @classmethod
     def of(
@@ -120,7 +126,8 @@ class HashRing:
         for node, weight in weights.items():
             info = node_of(node)
             members.setdefault(info.id, (info, check_weight(weight)))
-        return ring._with(members)
+        ring._members = members
+        return ring
 
     def insert(self, node: NodeInfo | str, weight: int | None = None) -> HashRing:
         """Add a node; change nothing if its id is present, even at another address.
@@ -397,13 +404,21 @@ class HashRing:
     def _with(self, members: Mapping[str, tuple[NodeInfo, int]]) -> HashRing:
         ring = HashRing(self._rfactor, self._pfactor)
         ring._members = members
-        ring._base = self._index or self._base
+        ring._base = self if self._base is None else self._base
         return ring
 
     def _sort(self) -> RingIndex:
-        self._index = index = self._base.derive(self._members)
-        self._base = EMPTY
+        base = self._base
+        known = EMPTY if base is None else base._index_for(self._members)  # noqa: SLF001
+        self._index = index = known.derive(self._members)
+        self._base = None
         return index
+
+    def _index_for(self, members: Mapping[str, tuple[NodeInfo, int]]) -> RingIndex:
+        """Return an index from which to derive that of `members`. Sort this ring if that pays."""
+        if self._index is None and differ_little(self._members, members):
+            return self._sort()
+        return self._index or EMPTY
 
     def _neighbours(self, id: str, n: int | None, step: int) -> tuple[NodeInfo, ...]:
         wanted = self._pfactor if n is None else check_number(n)

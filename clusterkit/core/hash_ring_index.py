@@ -172,6 +172,11 @@ EMPTY = RingIndex({}, [], [])
 """The index of a ring without nodes."""
 
 
+def differ_little(members: Members, others: Members) -> bool:
+    """Return whether so few nodes differ that `derive` is likely to reuse an index."""
+    return len(members.items() ^ others.items()) * REBUILD_SHARE < len(members)
+
+
 def _owner_of(members: Members) -> dict[bytes, NodeInfo]:
     owner_of: dict[bytes, NodeInfo] = {}
     for name, (node, weight) in members.items():

@@ -11,6 +11,7 @@ from hashlib import sha256
 import pytest
 
 from clusterkit.core import HashRing, hash_ring
+from clusterkit.core.hash_ring_index import RingIndex
 from clusterkit.core.hash_ring_validation import MAX_WEIGHT
 from clusterkit.errors import ConfigError, RingError
 from clusterkit.names import NodeInfo
@@ -593,3 +594,21 @@ def test_range_next_passes_over_the_nodes_it_is_to_leave_out(ring):
         assert ids(ring.range_next(key, 1, without=[first, first])) == [second]
         assert ids(ring.range_next(key, without={second, "stranger"})) == [first, third]
         assert ring.range_next(key, without={first, second, third}) == ()
+
+
+@pytest.mark.parametrize(("removed", "sorted_nodes"), [(1, [20]), (18, [2, 20])])
+def test_similar_rings_sort_their_positions_once(monkeypatch, removed, sorted_nodes):
+    nodes = [f"n{number}@host:7022" for number in range(20)]
+    expected = [HashRing.of(some).positions() for some in (nodes[removed:], nodes)]
+    builds, build = [], RingIndex.build
+
+    def counted(members):
+        builds.append(len(members))
+        return build(members)
+
+    monkeypatch.setattr(RingIndex, "build", staticmethod(counted))
+    smaller = ring = HashRing.of(nodes)
+    for node in nodes[:removed]:
+        smaller = smaller.remove(node)
+    assert [smaller.positions(), ring.positions()] == expected
+    assert builds == sorted_nodes
