@@ -4,7 +4,7 @@ The queues of the Django app reach a node only through this package. It is priva
 
     host = attach_table(node, table)
     queue = host.queue(limit)
-    async with queue.slot(is_wanted) as slot: ...
+    async with queue.slot(is_wanted, is_urgent=False) as slot: ...
 
 The application brings a `store.task_table.TaskTable`, through which operators see its tasks.
 It gets a `TableHost` (`host.py`), which reads the database. The `TableHost` also has the `Pulse`

@@ -33,20 +33,30 @@ BEHIND: Final = 60.0
 """A queue has fallen behind if a due task has waited for this many seconds. Its due tasks
 then count in the metric `tasks_queued`. A busy queue that keeps up has due tasks, too."""
 
+HEAD_START: Final = 0.05
+"""Seconds for which an early slot is used before the host asks the store for it."""
+
 
 class QueueSlot:
     """A slot of a queue's limit. Any thread may use it.
 
     Attributes:
-        id: A random number.
+        id: A number that no other slot of this host has.
+        is_early: Whether tasks may begin before the store has answered; see `QueueHandle.slot`.
         is_used: Whether a task has begun in the slot. An unused slot does not count against
             the limit's rate.
+        asked: The request for the slot, once the host has made it.
     """
 
-    def __init__(self, slot: Slot, queue: QueueHandle) -> None:
-        self.id, self.is_used = slot.request.owner, False
-        self._slot, self._queue = slot, queue
-        self._token = trio.lowlevel.current_trio_token()
+    def __init__(self, id: int, queue: QueueHandle, *, is_early: bool) -> None:
+        self.id, self.is_early, self.is_used = id, is_early, False
+        self.asked: Slot | None = None
+        self._queue, self._token = queue, trio.lowlevel.current_trio_token()
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether its tasks must still wait for the store's answer."""
+        return not self.is_early and (self.asked is None or self.asked.is_pending)
 
     @property
     def may_start(self) -> bool:
@@ -55,15 +65,22 @@ class QueueSlot:
         A limit's rate counts slots, not tasks. So if the limit has a rate, each slot serves only
         one task.
         """
-        is_spent = self.is_used and self._slot.request.numbers.rate
-        return self._slot.is_valid and self._queue.works and not is_spent
+        if (asked := self.asked) is None or asked.state == "asking":
+            return self.is_early and self._queue.works
+        is_spent = self.is_used and asked.request.numbers.rate
+        return asked.is_valid and self._queue.works and not is_spent
 
     def use(self) -> None:
         """Note that a task has begun."""
         if not self.is_used:
             self.is_used = True
             with suppress(trio.RunFinishedError):  # the event loop has already ended
-                self._token.run_sync_soon(self._slot.start)
+                self._token.run_sync_soon(self.report_use)
+
+    def report_use(self) -> None:
+        """Tell the broker if a task has begun. Only the event loop may call this."""
+        if self.is_used and self.asked:
+            self.asked.start()
 
 
 class QueueHandle:
@@ -73,7 +90,8 @@ class QueueHandle:
         self._durables, self._host = durables, durables.host
         self._limit, self._kind = limit, limit.name
         self._recovery = durables.task_recoveries[limit.name]
-        self._slots: set[Slot] = set()
+        self._slots: set[QueueSlot] = set()
+        self._has_held = False
         # Hosts with the same name must not replace each other's requests.
         self._numbers = count(self._host.store.database().rng.getrandbits(48))
 
@@ -97,10 +115,22 @@ class QueueHandle:
     @property
     def holds_slots(self) -> bool:
         """Whether a task may be running: this host has a slot, even if its lease has expired."""
-        return any(not slot.is_pending for slot in self._slots)
+        return any(not slot.is_awaited for slot in self._slots)
+
+    @property
+    def _expects_grant(self) -> bool:
+        """Whether the store would grant a slot, apart from `per_host` and a pause.
+
+        The host's first request prepares the store's tables, so one must have succeeded. And while
+        a request is unanswered, the host may be unable to write its heartbeat, too.
+        """
+        is_shared = self._limit.concurrency or self._limit.rate
+        return self._has_held and not (is_shared or self._durables.limits.is_sending)
 
     @asynccontextmanager
-    async def slot(self, is_wanted: Callable[[], bool]) -> AsyncIterator[QueueSlot]:
+    async def slot(
+        self, is_wanted: Callable[[], bool], *, is_urgent: bool
+    ) -> AsyncIterator[QueueSlot]:
         """Wait for a slot, and hold it during the `async with` block.
 
         If the host shuts down or leaves the cluster, it waits for the block to end. Each queue is
@@ -108,34 +138,50 @@ class QueueHandle:
 
         The block is also entered without a valid slot, if `is_wanted()` or `works` turns false
         during the wait. So check `may_start` before each task, including the first.
+
+        The request takes longer than all else before a lone task. If the limit has neither a
+        concurrency nor a rate, its answer does not depend on other hosts. With `is_urgent`, the
+        slot is then *early*: the block begins at once, and the request follows only if the block
+        outlasts `HEAD_START`. So the caller must itself observe `per_host` and a pause.
         """
         broker, changed = self._durables.limits, trio.lowlevel.ParkingLot()
+        is_early = is_urgent and self._expects_grant
+        given = QueueSlot(next(self._numbers), self, is_early=is_early)
+        waiter = Waiter(self._kind, WORKERS, NO_TASK, f"shift {given.id:x}", self._kind)
 
         def on_change() -> None:
             changed.unpark_all()
-            if slot.state == "lost":
+            given.report_use()  # an early slot is used before it is granted
+            if given.asked and given.asked.state == "lost":
                 self._recovery.report("slot_lost", limit=self._kind)
 
-        step = f"shift {next(self._numbers):x}"
-        waiter = Waiter(self._kind, WORKERS, NO_TASK, step, self._kind)
-        # All hosts must ask with the same priority, or those with a higher one get every slot.
-        slot = broker.ask(waiter, "", numbers_of(self._limit), 0, on_change, priority=1)
-        self._slots.add(slot)
+        def ask() -> None:
+            if given in self._slots:
+                # All hosts must ask with the same priority, or a higher one gets every slot.
+                numbers = numbers_of(self._limit)
+                given.asked = broker.ask(waiter, "", numbers, 0, on_change, priority=1)
+
+        self._slots.add(given)
         # A draining host also waits for a request that is still pending. If the host left that
         # request in the store, the request would block a slot until its lease expires.
-        self._host.drain.table_slots[slot] = self._kind
-        given = QueueSlot(slot, self)
+        self._host.drain.table_slots[given] = self._kind
         try:
-            while slot.is_pending and is_wanted() and self.works:
+            if is_early:
+                self._host.runtime.timers.call_after(HEAD_START, ask)
+            else:
+                ask()
+            while given.is_awaited and is_wanted() and self.works:
                 with trio.move_on_at(self._host.poll.next_time(ASK_AGAIN)) as wait:
                     await changed.park()
                 if wait.cancelled_caught:
                     broker.offer(waiter)
+            self._has_held |= given.may_start
             yield given
         finally:
-            self._slots.remove(slot)
-            del self._host.drain.table_slots[slot]
-            slot.close(is_used=given.is_used)
+            self._slots.remove(given)
+            del self._host.drain.table_slots[given]
+            if given.asked:
+                given.asked.close(is_used=given.is_used)
 
     def report(
         self,
