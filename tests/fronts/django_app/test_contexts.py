@@ -176,6 +176,11 @@ def import_late():
     import money
 """
 MONEY = "import numbers_of_shop; numbers_of_shop.choose('ROUND_HALF_UP', 'EUR')"
+UNPICKLABLE = """
+import enum, numpy
+numpy.seterrcall(lambda *_: numbers_of_shop.refuse())
+numbers_of_shop.currency.set(enum.StrEnum("Currency", {"EUR": "EUR"}).EUR)
+"""
 CHOSEN = ["0.13", "refused", "[0.33]", "EUR"]
 READS = """
 import os
@@ -294,6 +299,15 @@ def test_a_helper_reaches_a_module_although_a_task_has_imported_it_first(new_pro
     shop.migrate().host()
     value_of(shop.module("shop.reports").import_late)
     assert value_of(shop.module("shop.bills").count) == CHOSEN
+
+
+@Promise("django-task-context")
+def test_a_helper_may_set_what_cannot_be_pickled(new_project):
+    shop = shop_with_money(new_project, bills="import money", refunds="import money")
+    shop.write("money.py", f"{MONEY}{UNPICKLABLE}")
+    shop.migrate().host()
+    tasks = [shop.module(f"shop.{name}").count for name in ("bills", "refunds")]
+    assert [value_of(task) for task in tasks] == [CHOSEN] * 2
 
 
 def test_an_ordinary_module_is_imported_only_by_its_worker(new_project):
