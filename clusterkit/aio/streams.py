@@ -54,7 +54,13 @@ class AioStream(Generic[R]):
 
     async def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
-        await self._bridge.execute(RunAsync(self._handle.sending(message)))
+        bridge = self._bridge
+        goes_on = bridge.goes_on()
+        request = self._handle.sending(message, bridge.credit if goes_on else None)
+        if request is not None:
+            if not goes_on:  # a task that is cancelled as it yields must send nothing
+                request.now = None
+            await bridge.attempt(request, goes_on=goes_on)
 
     def end(self) -> None:
         """Send no more; receiving is still possible."""
@@ -69,9 +75,10 @@ class AioStream(Generic[R]):
 
     async def __anext__(self) -> Any:
         """Return the next piece or message; see `Stream`. A cancellation loses none."""
-        handle = self._handle
+        bridge, handle = self._bridge, self._handle
         async with self._reading:
-            return await self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
+            request = handle.receiving()
+            return await bridge.attempt(request, handle.keep, goes_on=bridge.goes_on())
 
     async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
         """Receive everything; see `Stream.collect`."""

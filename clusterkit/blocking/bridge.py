@@ -42,6 +42,11 @@ class Bridge(BaseBridge[Literal[False]]):
     is_async = False
     setups: Setups | None = None
 
+    @property
+    def started(self) -> Bridge:
+        """The bridge to the running node; a `LazyBridge` waits for its start."""
+        return self
+
     def within(
         self, timeout: Duration | None, default: Limit = "call_timeout"
     ) -> tuple[Bridge, Duration | None]:

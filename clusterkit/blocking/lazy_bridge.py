@@ -137,9 +137,14 @@ class LazyBridge(Bridge):
     @property
     def thread(self) -> NodeThread:
         """The node's thread in this process."""
+        return self.started.thread
+
+    @property
+    def started(self) -> Bridge:
+        """The bridge to the node of this process."""
         running = self._begin()
         running.wait()
-        return running.bridge.thread
+        return running.bridge
 
     def within(
         self, timeout: Duration | None, default: Limit = "call_timeout"

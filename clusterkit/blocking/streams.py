@@ -50,7 +50,10 @@ class BlockingStream(Generic[R]):
 
     def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
-        self._bridge.execute(RunAsync(self._handle.sending(message)))
+        bridge = self._bridge.started
+        bridge.check_caller(bridge.thread)
+        if (request := self._handle.sending(message, bridge.credit)) is not None:
+            bridge.execute(request)
 
     def end(self) -> None:
         """Send no more; receiving is still possible."""
@@ -67,7 +70,7 @@ class BlockingStream(Generic[R]):
         """Return the next piece or message; see `Stream`."""
         handle = self._handle
         try:
-            return self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
+            return self._bridge.execute(handle.receiving(), undo=handle.keep)
         except StopAsyncIteration:
             raise StopIteration from None
 

@@ -60,6 +60,12 @@ def check_pattern(pattern: object) -> str:
 
 def is_pattern(pattern: object) -> bool:
     """Return whether `pattern` is a valid channel name or pattern."""
+    is_short = isinstance(pattern, str) and len(pattern) <= MAX_CHANNEL
+    return is_short and _is_valid(pattern)
+
+
+@lru_cache(maxsize=4096)  # each message and each announcement of joins is checked
+def _is_valid(pattern: str) -> bool:
     try:
         check_pattern(pattern)
     except ConfigError:
