@@ -175,7 +175,7 @@ async def play(rng, target, fault, on_credit):
                 await trio.sleep(0.0001 + rng.random() / 10)
                 await (rival() if fault == "rival" else disturb(fault, a, owner, front))
             await trio.sleep(3)
-        assert front._credit._sent_bytes == front._credit.taken_bytes
+        assert front.credit._sent_bytes == front.credit.taken_bytes
     lost = counted(*{a, owner})
 
     for name in ("x", "y", "rival"):
