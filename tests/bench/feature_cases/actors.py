@@ -60,6 +60,30 @@ async def timer_cancel(bench, size):
     await bench.time(ref.call, cls.cancel_timers, 200, per=200)
 
 
+@case("timer.repeat", 50, 5000, unit="timers", **WITHIN)
+async def timer_repeat(bench, size):
+    """One tick of `run_every`."""
+
+    class Ticker(bench.base.GenServer):
+        left = 0
+
+        async def init(self) -> None:
+            for _ in range(size):
+                self.run_every(0.001, self.tick)
+
+        def tick(self) -> None:
+            if self.left:
+                self.left -= 1
+                bench.tick()
+
+        @call
+        def count(self, ticks: int) -> None:
+            self.left = ticks
+
+    ref = await bench.actor(Ticker)
+    await bench.time(bench.ticks, size, ref.call, Ticker.count, size, per=size)
+
+
 @case("monitor.down", 20, 1000, unit="actors", goals=FLAT)
 async def monitor_down(bench, size):
     """Stopping one of the actors that another monitors, and handling its `Down`."""

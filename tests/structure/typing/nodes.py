@@ -90,6 +90,10 @@ class Shop(GenServer):
         self.send_after("1", "closed")  # type: ignore[arg-type]
         self.name = "other"  # type: ignore[misc]
 
+    async def init(self) -> None:
+        self.run_every(1, self.close)
+        self.run_every(1, self.handle_info)  # type: ignore[arg-type]
+
     async def handle_info(self, message: object) -> None:
         if isinstance(message, Down):
             assert_type(message.monitor, int)

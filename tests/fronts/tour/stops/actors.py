@@ -91,6 +91,24 @@ async def timers(node, kind):
     await until(lambda: sorted(diary[1:]), ["rang", "to myself"])
 
 
+class Metronome(GenServer):
+    def __init__(self, beats):
+        self.beats = beats
+
+    async def init(self):
+        self.run_every(0.005, self.beat)
+
+    def beat(self):
+        self.beats.append(self.name)
+
+
+async def ticks(node, kind):
+    beats = []
+    await node.start("metronome", kind(Metronome), beats)
+    await until(lambda: beats[:3], ["metronome"] * 3)
+    await node.stop("metronome")
+
+
 async def monitors(node, stranger, kind):
     diary = []
     await node.kernel.connect(stranger.address)
