@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Rejected, Supervisor, call, cast, later
-from clusterkit.errors import ActorDown, ClusterError, ConfigError, RemoteFault
+from clusterkit.errors import ActorDown, ClusterError, RemoteFault
 from clusterkit.testing import simulated
 from tests.core.clients.counters import client_of
 
@@ -84,24 +84,19 @@ async def test_a_client_may_wait_in_the_pool_until_it_is_cut_off(sim):
 
 
 @once
-async def test_each_actor_of_a_node_joins_a_channel_of_its_own(sim):
+async def test_the_actors_of_a_node_subscribe_to_one_channel(sim):
     class Guest(GenServer):
-        def __init__(self, channel):
-            self.channel = channel
-
         def init(self):
-            self.node.channels.join(self.channel, self.hear)
+            self.node.channels.subscribe("room.lobby", self.hear)
 
         @cast
-        def hear(self, message):
+        def hear(self, text):
             heard.append(self.name)
 
     heard, node = [], await sim.start("a")
     for name in "ann", "bob":
-        await node.start(name, Guest, f"room.lobby.{name}")
-    with pytest.raises(ConfigError, match="joined already"):
-        await node.start("eve", Guest, "room.lobby.ann")
-    await node.channels.send("room.lobby.*", "hello")
+        await node.start(name, Guest)
+    await node.channels.send("room.lobby", "hello")
     await trio.sleep(1)
     assert sorted(heard) == ["ann", "bob"]
 

@@ -4,7 +4,7 @@ import itertools
 from functools import partial
 from typing import Any
 
-from clusterkit import HashRing, call
+from clusterkit import GenServer, HashRing, call, cast
 
 from .harness import FLAT, Goal, Peer, case, count_of, done, entered, rows
 
@@ -141,6 +141,30 @@ async def channel_join(bench, size):
         await done(bench.node.channels.leave("lobby"))
 
     await bench.time(join_and_leave)
+
+
+class Subscriber(GenServer):
+    def __init__(self, tick):
+        self.tick = tick
+
+    async def init(self):
+        self.node.channels.subscribe("room.0", self.heard)
+
+    @cast
+    def heard(self, number: int):
+        self.tick()
+
+
+@case(
+    "channel.subscribe", 5, 100, unit="subscribers", on=("trio",), peers=1, goals=FLAT
+)
+async def channel_subscribe(bench, size):
+    """One delivery to one subscriber, of 20 messages from another process."""
+    node = await bench.start()
+    for number in range(size):
+        await node.start(f"subscriber{number}", Subscriber, bench.tick)
+    announce = bench.peer.call, Peer.announce, 20, 1
+    await bench.time(bench.ticks, 20 * size, *announce, per=20 * size)
 
 
 async def published(bench, size):

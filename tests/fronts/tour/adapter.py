@@ -49,7 +49,8 @@ class Adapter:
         member = getattr(self._target, name)
         if not callable(member):
             return self._adapted(member)
-        if {name, f"{api.role_of(type(self._target))}.{name}"} & NOT_AWAITED:
+        names = {name, f"{api.role_of(type(self._target))}.{name}"}
+        if names & NOT_AWAITED and "Channels.subscribe" not in names:
             return lambda *args, **kwargs: self._adapted(member(*args, **kwargs))
         return partial(self._call, member)
 

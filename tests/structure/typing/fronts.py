@@ -7,7 +7,17 @@ from __future__ import annotations
 
 from typing import Any, assert_type
 
-from clusterkit import ActorRef, Answer, GenServer, Grant, NodeInfo, aio, blocking, call
+from clusterkit import (
+    ActorRef,
+    Answer,
+    GenServer,
+    Grant,
+    NodeInfo,
+    aio,
+    blocking,
+    call,
+    cast,
+)
 from clusterkit.cluster.membership.members import Member
 from clusterkit.events import EventsLost, LinkUp
 
@@ -19,6 +29,26 @@ class Counter(GenServer):
     @call
     async def add(self, n: int) -> int:
         return n
+
+
+class Viewer(GenServer):
+    async def init(self) -> None:
+        self.node.channels.subscribe("positions.*", self.moved, kept=True)
+        assert_type(self.node.channels.unsubscribe("positions.*", self.moved), bool)
+        self.node.channels.subscribe("positions.*", "moved")  # type: ignore[arg-type]
+
+    @cast
+    def moved(self, position: int, channel: str) -> None: ...
+
+
+class AioViewer(aio.GenServer):
+    async def init(self) -> None:
+        channels = self.node.channels
+        await channels.subscribe("positions.*", self.moved, kept=True)
+        assert_type(await channels.unsubscribe("positions.*", self.moved), bool)
+
+    @cast
+    async def moved(self, position: int) -> None: ...
 
 
 async def on_asyncio() -> None:

@@ -1,6 +1,6 @@
 """Services, masters and channels."""
 
-from clusterkit import ChannelMessage, Service
+from clusterkit import ChannelMessage, GenServer, Service, cast
 from tests.fronts.tour.fronts import until
 
 
@@ -75,6 +75,26 @@ async def channels(node, peer):
     assert await node.channels.leave("news")
     assert not await node.channels.leave("news")
     assert await node.channels.members("news") == ()
+
+
+async def subscribing(node, peer):
+    heard, actors = [], []
+
+    class Viewer(GenServer):
+        async def init(self):
+            actors.append(self)
+
+        @cast
+        def moved(self, place: str, channel: str):
+            heard.append((place, channel))
+
+    await node.start("viewer", Viewer)
+    await node.channels.subscribe("buses.*", actors[0].moved)
+    await until(lambda: peer.channels.send("buses.7", "harbour"))
+    await until(lambda: heard, [("harbour", "buses.7")])
+    assert await node.channels.unsubscribe("buses.*", actors[0].moved)
+    assert not await node.channels.unsubscribe("buses.*", actors[0].moved)
+    assert await node.channels.members("buses.7") == ()
 
 
 async def channels_of_a_client(node, client):

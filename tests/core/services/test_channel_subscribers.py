@@ -1,0 +1,237 @@
+"""Any number of actors get a channel's messages as casts, with `subscribe`."""
+
+from __future__ import annotations
+
+import asyncio  # noqa: TID251 - most tests run on both loops
+from dataclasses import dataclass
+from enum import Enum, StrEnum
+
+import pytest
+import trio
+
+from clusterkit import Entity, GenServer, aio, call, cast
+from clusterkit.errors import ConfigError, RemoteFault
+from clusterkit.testing import simulated
+from tests.promises import Promise
+from tests.waiting import until
+
+once = simulated(seeds=[0])
+
+
+class Line(StrEnum):
+    TRAM = "tram"
+
+
+class Light(Enum):
+    RED = 1
+
+
+@dataclass
+class Stop:
+    line: Line
+    marks: list[str]
+
+
+async def done(result):
+    return await result if hasattr(result, "__await__") else result
+
+
+class Viewer(GenServer):
+    sleep = staticmethod(trio.sleep)
+    mailbox = 4
+
+    def __init__(self, seen, method="count", *, kept=False, pause=0):
+        self.seen, self.method, self.kept, self.pause = seen, method, kept, pause
+
+    async def init(self):
+        for _ in range(2):
+            method = getattr(self, self.method)
+            await done(self.node.channels.subscribe("bus.*", method, kept=self.kept))
+
+    @cast
+    async def count(self, number: int):
+        await self.sleep(self.pause)
+        self.seen.append(number)
+
+    @cast
+    def stopped(self, stop: Stop, channel: str):
+        stop.marks.append(self.name)
+        self.seen.append((stop.line is Line.TRAM, stop.marks, channel))
+
+    @cast
+    def line(self, value: Line):
+        self.seen.append(value)
+
+    @cast
+    def light(self, value: Light):
+        self.seen.append(value)
+
+    @cast
+    def pair(self, value: tuple[int, Line]):
+        self.seen.append(value)
+
+    @cast
+    def crash(self):
+        raise ValueError("no")
+
+    @call
+    async def leave(self):
+        return await done(self.node.channels.unsubscribe("bus.*", self.count))
+
+    def unmarked(self, value):
+        self.seen.append(value)
+
+
+class AioViewer(Viewer, aio.GenServer):
+    sleep = staticmethod(asyncio.sleep)
+
+
+both = pytest.mark.parametrize("kind", [Viewer, AioViewer])
+
+
+async def send(node, values):
+    for value in values:
+        await node.channels.send("bus.7", value)
+
+
+@Promise("channel-subscribers")
+@both
+@once
+async def test_each_gets_a_copy_and_another_type_crashes_none(sim, kind, caplog):
+    hub = await sim.start("hub")
+    web = await sim.start("web", seeds=[hub.address])
+    seen = {name: [] for name in "abc"}
+    for name, own in seen.items():
+        await web.start(name, kind, own, "stopped")
+    await until(lambda: hub.channels.members("bus.7"))
+    await send(hub, ["no stop", Stop(Line.TRAM, [])])
+    await until(lambda: all(seen.values()))
+    await trio.sleep(0.1)
+    assert seen == {name: [(True, [name], "bus.7")] for name in seen}
+    assert "stop must be Stop, not str" in caplog.text
+    assert web.channels.statistics().joined == 1
+
+
+@pytest.mark.parametrize(
+    ("method", "value"),
+    [("line", Line.TRAM), ("light", Light.RED), ("pair", (1, Line.TRAM))],
+)
+@once
+async def test_a_value_gets_the_annotated_type(sim, method, value):
+    node = await sim.start("a")
+    await node.start("viewer", Viewer, seen := [], method)
+    await send(node, [value])
+    assert repr(await until(lambda: seen)) == repr([value])
+
+
+@Promise("channel-subscribers")
+@both
+@once
+async def test_a_slow_subscriber_gets_a_burst_and_holds_up_no_other(sim, kind):
+    node = await sim.start("a")
+    await node.start("slow", kind, slow := [], pause=1)
+    await node.start("quick", kind, quick := [])
+    await send(node, range(10))
+    await until(lambda: len(quick) == 10)
+    assert (slow, node.channels.statistics().waiting > 0) == ([], True)
+    await trio.sleep(11)
+    assert slow == quick == [*range(10)]
+
+
+@once
+async def test_a_mailbox_that_refuses_casts_drops_messages(sim, caplog):
+    class Hasty(Viewer):
+        mailbox_policy = "raise"
+
+    node = await sim.start("a")
+    await node.start("hasty", Hasty, seen := [], pause=1)
+    await send(node, range(20))
+    await trio.sleep(20)
+    assert seen[:4] == [0, 1, 2, 3]
+    assert 19 not in seen
+    assert "cast_dropped" in caplog.text
+    assert "channel_handler_failed" not in caplog.text
+
+
+@once
+async def test_a_message_waits_however_long_the_mailbox_is_full(sim):
+    node = await sim.start("a")
+    await node.start("slow", Viewer, slow := [], pause=40)
+    await send(node, range(7))
+    await trio.sleep(281)
+    assert slow == [*range(7)]
+
+
+@both
+@once
+async def test_a_subscription_ends_with_its_instance_or_by_unsubscribe(sim, kind):
+    node = await sim.start("a")
+    viewer = await node.start("viewer", kind, seen := [])
+    await node.start("other", kind, other := [])
+    await send(node, [1])
+    await until(lambda: seen)
+    await viewer.cast(Viewer.crash)
+    await trio.sleep(1)
+    await send(node, [2])
+    await until(lambda: 2 in seen)
+    assert [await viewer.call(Viewer.leave) for _ in range(2)] == [True, False]
+    await send(node, [3])
+    await until(lambda: 3 in other)
+    await node.stop("other")
+    assert (seen, node.channels.members("bus.7")) == ([1, 2], ())
+
+
+@both
+@once
+async def test_only_a_subscriber_that_asks_gets_the_kept_message(sim, kind):
+    node = await sim.start("a")
+    await node.channels.send("bus.7", 1, keep=True)
+    await node.start("first", kind, first := [])
+    await node.start("second", kind, second := [], kept=True)
+    await send(node, [2])
+    await until(lambda: first and len(second) == 2)
+    assert (first, second) == ([2], [1, 2])
+
+
+@both
+@once
+async def test_a_shutdown_empties_the_queues(sim, kind):
+    node = await sim.start("a")
+    await node.start("viewer", kind, seen := [], pause=0.01)
+    await send(node, range(30))
+    await sim.stop("a")
+    assert seen == [*range(30)]
+
+
+@pytest.mark.parametrize(
+    ("method", "remedy"),
+    [
+        ("unmarked", "marked @cast"),
+        ("leave", "marked @cast"),
+        ("sleep", "for a function, use join"),
+        ("crash", "must take the value"),
+    ],
+)
+@once
+async def test_a_wrong_method_is_refused(sim, method, remedy):
+    node = await sim.start("a")
+    with pytest.raises(ConfigError, match=remedy):
+        await node.start("viewer", Viewer, [], method)
+    with pytest.raises(ConfigError, match="subscribe in its init"):
+        node.channels.subscribe("bus.*", Viewer([]).count)
+    assert node.channels.members("bus.7") == ()
+
+
+@once
+async def test_an_entity_is_refused(sim, own_names):
+    class Reader(Entity, kind="reader"):
+        @call
+        def listen(self):
+            self.node.channels.subscribe("news", self.heard)
+
+        @cast
+        def heard(self, value): ...
+
+    node = await sim.start("a", entities=[Reader])
+    with pytest.raises(RemoteFault, match="keeps the keys of the subscribers"):
+        await node.entity(Reader, 1).call(Reader.listen)
