@@ -21,12 +21,14 @@ from clusterkit.testing.runner import LIMIT, chosen_seeds, require_free_thread, 
 from clusterkit.testing.sim import ClusterSimulation
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterable
+    from collections.abc import Awaitable, Callable, Coroutine, Iterable
 
     from clusterkit.names import Duration
 
     AsyncTest: TypeAlias = Callable[..., Coroutine[Any, Any, object]]
     PlainTest: TypeAlias = Callable[..., None]
+    Body: TypeAlias = Callable[[Any], Awaitable[object]]
+    RunBody: TypeAlias = Callable[[Body, ClusterSimulation], Awaitable[object]]
 
 SEEDS: Final = range(10)
 """The seeds that `simulated` runs by default."""
@@ -108,18 +110,24 @@ def simulated(
     Guarantees:
         The same test and seed give the same run, under the conditions of `simulate`.
     """
+    decorate = decorator_for(lambda body, sim: body(sim), seeds, limit)
+    return decorate if test is None else decorate(test)
+
+
+def decorator_for(
+    run_body: RunBody, seeds: Iterable[int], limit: Duration
+) -> Callable[[AsyncTest], PlainTest]:
+    """Return a decorator like `simulated`, which runs the test through `run_body`."""
     if isinstance(seeds, int):
         raise TypeError(
             f"seeds must be a range or a list, not {seeds}: write seeds=range({seeds}) "
             f"for that many runs, or seeds=[{seeds}] for that one"
         )
-    if test is None:
-        return partial(_simulated, seeds=tuple(seeds), limit=limit)
-    return _simulated(test, seeds=tuple(seeds), limit=limit)
+    return partial(_simulated, run_body=run_body, seeds=tuple(seeds), limit=limit)
 
 
 def _simulated(
-    test: AsyncTest, *, seeds: tuple[int, ...], limit: Duration
+    test: AsyncTest, *, run_body: RunBody, seeds: tuple[int, ...], limit: Duration
 ) -> PlainTest:
     _expect_async(test, "simulated")
     if not seeds:
@@ -137,14 +145,14 @@ def _simulated(
             kwargs.pop(_REQUEST, None)
         given = signature.bind(*args, **kwargs).arguments
 
-        async def main(sim: ClusterSimulation) -> None:
+        async def main(sim: object) -> None:
             call = BoundArguments(whole, {**given, _SIM: sim})
             await test(*call.args, **call.kwargs)
 
         for seed in chosen_seeds(seeds):
             simulation = ClusterSimulation(seed, Recording())
             try:
-                run(main, simulation, limit=limit)
+                run(partial(run_body, main), simulation, limit=limit)
             except BaseException as error:
                 report(error, simulation, request)
                 raise

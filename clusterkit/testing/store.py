@@ -177,8 +177,8 @@ class MemoryStore:
 
             sessions = async_sessionmaker(sim.store("db").engine())
 
-        All nodes may share it, and the test uses it through `aio.run`. Each statement takes
-        the store's `latency`, so a crash can happen between two statements, and rolls their
+        All nodes may share it, and a test on trio uses it through `aio.run`. Each statement
+        takes the store's `latency`, so a crash can happen between two statements, and rolls their
         transaction back. The store's other faults do not affect this engine, and `execute`
         does not see its tables. A post through `aio.using` reaches this store with the
         commit. A statement can read the views `ck_entity` and `ck_entity_log`, but a view

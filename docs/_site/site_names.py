@@ -44,7 +44,7 @@ LINKED_CODE: Final = (
 
 MODULES: Final = (
     *("aio.web", "aio", "blocking", "core", "discovery", "errors", "events"),
-    *("json_logs", "metrics", "testing", "tracing", "web"),
+    *("json_logs", "metrics", "testing.aio", "testing", "tracing", "web"),
 )
 """The modules that programs import from, besides `clusterkit` itself."""
 
@@ -71,6 +71,7 @@ SCOPES: Final = (
     "clusterkit.aio.",
     "clusterkit.blocking.",
     "clusterkit.testing.",
+    "clusterkit.testing.aio.",
     "clusterkit.discovery.",
 )
 """Where a name is looked up, in this order."""

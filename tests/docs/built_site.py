@@ -27,7 +27,8 @@ from .checkouts import ROOT
 SITE = ROOT / ".site" / "html"
 API = sorted((ROOT / "docs" / "reference" / "api").glob("*.rst"))
 MODULES = (
-    "aio aio.web blocking core discovery errors events metrics testing tracing web"
+    "aio aio.web blocking core discovery errors events metrics testing"
+    " testing.aio tracing web"
 )
 INTERNAL = {"ENDS_PROGRAM", "attributes_of", "not_installed", "rebuilt", "subclasses"}
 """Names in these modules that only clusterkit itself uses."""

@@ -7,8 +7,8 @@ from uuid import UUID
 
 import pytest
 
-from clusterkit import aio, call
-from clusterkit.testing import simulated
+from clusterkit import call
+from clusterkit.testing.aio import simulated
 
 from .checkouts import ROOT
 
@@ -46,10 +46,10 @@ async def test_stock_and_money_return(sim, shop, monkeypatch, step, has_acted):
 
     monkeypatch.setattr(shop, "Checkout", Unlucky)
     node, sessions = await shop.open_shop(sim, stock=1, cents=1000)
-    await aio.run(shop.order_tea, sessions, 1)
+    await shop.order_tea(sessions, 1)
     await sim.skip(timedelta(seconds=10))
     await node.entity(Unlucky, UUID(int=1)).call(Unlucky.abort)
     await sim.skip(timedelta(minutes=1))
-    assert await aio.run(shop.statuses_and_stock, sessions) == (["declined"], 1)
+    assert await shop.statuses_and_stock(sessions) == (["declined"], 1)
     wallet = node.entity(shop.Wallet, shop.ANN)
     assert (await wallet.call(shop.Wallet.balance)).cents == 1000

@@ -509,7 +509,7 @@ def test_asyncio_in_the_body_names_the_remedy(function, is_on_asyncio):
 def test_the_simulation_in_aio_run_names_the_remedy():
     with pytest.raises(RuntimeError) as error:
         simulate(lambda sim: aio.run(sim.start, "a"))
-    assert "belong in the body of the test" in notes_of(error)
+    assert "belong in the body of a test" in notes_of(error)
 
 
 def test_a_test_on_asyncio_can_call_simulate():

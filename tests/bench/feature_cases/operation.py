@@ -154,6 +154,10 @@ async def idle(bench, size):
 @trio_case("simulation.test", 1, 100, unit="calls")
 async def simulation_test(bench, size):
     """One seed of a test that calls a durable entity."""
+    await time_desk_test(bench, size, simulate)
+
+
+async def time_desk_test(bench, size, run):
     desk = desk_class(bench)
 
     async def test(sim):
@@ -161,7 +165,15 @@ async def simulation_test(bench, size):
         for _ in range(size):
             await ref.call(desk.receive)
 
-    await bench.time(trio.to_thread.run_sync, simulate, test)
+    await bench.time(trio.to_thread.run_sync, run, test)
+
+
+@trio_case("simulation.asyncio", 1, 100, unit="calls")
+async def simulation_asyncio(bench, size):
+    """One seed of a test on asyncio that calls a durable entity."""
+    from clusterkit.testing import aio  # earlier releases lack it
+
+    await time_desk_test(bench, size, aio.simulate)
 
 
 @trio_case("simulation.skip", 4, 400, unit="days", goals=FLAT)

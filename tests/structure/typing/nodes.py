@@ -27,9 +27,16 @@ from clusterkit import (
     load_settings,
     register,
 )
+from clusterkit.aio import AioNode
 from clusterkit.core import Entry, rounds
 from clusterkit.node.node_statistics import NodeStatistics
-from clusterkit.testing import ClusterSimulation, MemoryDisk, MemoryNetwork, simulate
+from clusterkit.testing import (
+    ClusterSimulation,
+    MemoryDisk,
+    MemoryNetwork,
+    aio as testing_aio,
+    simulate,
+)
 
 if TYPE_CHECKING:
     from clusterkit.errors import ClusterError
@@ -224,6 +231,22 @@ def simulation() -> None:
     assert_type(simulate(main, seed=1).hash, str)
     simulate(main, seed="1")  # type: ignore[arg-type]
     simulate(lambda sim: None)  # type: ignore[arg-type, return-value]
+
+
+def simulation_on_asyncio() -> None:
+    @testing_aio.simulated(seeds=range(3))
+    async def test_shop(sim: testing_aio.AioSimulation) -> None:
+        assert_type(await sim.start("a", actors={"shop": Shop}, disk=True), AioNode)
+        assert_type(await sim.restart("a"), AioNode)
+        assert_type(sim.nodes["a"], AioNode)
+        assert_type(sim.disk("a"), MemoryDisk)
+        await sim.crash("a", True)  # type: ignore[call-arg]
+        sim.delay("a", "b", "1")  # type: ignore[arg-type]
+
+    async def on_trio(sim: ClusterSimulation) -> None: ...
+
+    test_shop()
+    testing_aio.simulate(on_trio)  # type: ignore[arg-type]
 
 
 def errors(error: ClusterError) -> None:
