@@ -53,6 +53,9 @@ MAY_SCAN = {
         "A list of keys passes the tombstones within its prefix, which stay for a day. An "
         "index without them would end updates in place."
     ),
+    r"from ck_state where kind = \S+ and key >= \S+ order by key limit 1 offset": (
+        "The check for older rows skips `SPAN` keys with each request, and never more."
+    ),
 }
 """Patterns of the statements that may read many rows, and the reason."""
 
