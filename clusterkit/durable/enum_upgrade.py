@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from itertools import filterfalse
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,6 +20,7 @@ from clusterkit.annotations.evaluation import annotations_in, type_of
 from clusterkit.annotations.fields import field_types, fields_of, is_model
 from clusterkit.annotations.search import types_in
 from clusterkit.durable.roster.roster import running_here
+from clusterkit.entities.field_history import MEMBERS
 from clusterkit.errors import Rejected, StoreError
 from clusterkit.errors.cluster_error import hierarchy
 from clusterkit.introspection import annotations_of
@@ -29,11 +31,8 @@ from clusterkit.wire.values.registration import is_registered, known_classes
 if TYPE_CHECKING:
     from collections.abc import Collection
 
+    from clusterkit.entities.host import EntityHost
     from clusterkit.store.engine import Transaction
-
-MEMBERS: Final = "=members"
-"""The entry of a kind's field history that records the upgrade. It lists no fields, so a host
-of 0.11.0 drops it as that of a removed class."""
 
 _STATES: Final = """
 select substr(value, 1, 11) from ck_state where kind = :kind order by key limit 100"""
@@ -41,6 +40,13 @@ _HISTORIES: Final = (
     "select key, value from ck_state where kind = '_fields' and key > ''"
 )
 _HOSTS: Final = "select key from ck_state where kind = '_host'"
+
+
+async def check_upgrade(host: EntityHost) -> None:
+    """Run `refuse_new_texts` if this host is the first of its release on the store."""
+    kinds = [name for name, kind in host.kinds.items() if kind.is_durable]
+    if (await host.store.database().request(partial(is_upgrade, kinds), "read"))[0]:
+        refuse_new_texts()
 
 
 def is_upgrade(kinds: Collection[str], transaction: Transaction) -> bool:

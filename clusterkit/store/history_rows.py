@@ -1,6 +1,6 @@
 """The rows of `ck_state` that hold a history of fields, as JSON.
 
-Each durable kind has one (`durable/field_history.py`), and the classes in tables and in the
+Each kind with a typed state has one (`entities/field_history.py`), and the classes in tables and in the
 values of `dump` share another (`class_history.py`).
 """
 

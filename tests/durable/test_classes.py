@@ -26,7 +26,7 @@ from clusterkit import (
     stream,
 )
 from clusterkit.actors.class_keywords import kind_of, type_argument
-from clusterkit.actors.durable import state_codec
+from clusterkit.actors.stateful import state_codec
 from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ConfigError, RemoteFault
 from tests.marks import few_seeds

@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Entity, Log, Rejected, call, task
-from clusterkit.actors.durable import state_codec
 from clusterkit.actors.logs import codec_of, entry_codec
+from clusterkit.actors.stateful import state_codec
 from clusterkit.config import MIB
 from clusterkit.durable import logs
 from clusterkit.errors import (

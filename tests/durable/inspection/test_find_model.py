@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 from pydantic import BaseModel
 
 from clusterkit import DurableEntity
-from clusterkit.actors.durable import state_codec
+from clusterkit.actors.stateful import state_codec
 from tests.durable.inspection.orders import NOON, pages_of
 from tests.store.nodes import node_with
 

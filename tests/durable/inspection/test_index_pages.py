@@ -8,7 +8,8 @@ from random import Random
 from zoneinfo import ZoneInfo
 
 from clusterkit import DurableEntity
-from clusterkit.actors.durable import indexes_of, state_codec
+from clusterkit.actors.durable import indexes_of
+from clusterkit.actors.stateful import state_codec
 from clusterkit.store.index_build import build
 from clusterkit.store.indexes import StoredIndex
 from clusterkit.store.pages import read_index, read_keys, read_kinds

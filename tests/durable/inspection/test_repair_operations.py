@@ -155,7 +155,7 @@ async def test_a_rewrite_saves_only_an_outdated_row(sim):
         assert [await request(web, "rewrite", name) for _ in range(2)] == [True, False]
         assert (await request(web, "read", name))["data"] == row(300)
     assert not await request(web, "rewrite", "payments/nobody")
-    with pytest.raises(ConfigError, match="Cart is no DurableEntity"):
+    with pytest.raises(ConfigError, match="Cart has no typed state"):
         await request(web, "rewrite", "cart/ann")
 
 

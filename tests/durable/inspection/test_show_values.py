@@ -20,7 +20,7 @@ from pydantic import BaseModel, Field, PostgresDsn, RootModel, SecretBytes, Secr
 from clusterkit import DurableEntity, GenServer
 from clusterkit.actors.display.stored import masked, unmasked
 from clusterkit.actors.display.values import SIZE, shown
-from clusterkit.actors.durable import state_codec
+from clusterkit.actors.stateful import state_codec
 from clusterkit.errors import ConfigError
 from clusterkit.text.passwords import HIDDEN
 

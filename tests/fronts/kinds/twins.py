@@ -2,7 +2,7 @@
 
 A twin differs from its original only in what its `import` statements give:
 
-- `GenServer`, `Entity`, `DurableEntity` and `Supervisor` are those of `clusterkit.aio`.
+- `GenServer`, the three classes of entities and `Supervisor` are those of `clusterkit.aio`.
 - Each node gets the asyncio loop of the simulator, which goes by trio's clock.
 - `trio` is `either`.
 - A module below `tests` is its twin, so the actors that tests share change, too.
@@ -32,6 +32,7 @@ def _create_cluster(*args, platform=None, **options):
 REPLACED = {
     "GenServer": (clusterkit.GenServer, aio.GenServer),
     "Entity": (clusterkit.Entity, aio.Entity),
+    "StatefulEntity": (clusterkit.StatefulEntity, aio.StatefulEntity),
     "DurableEntity": (clusterkit.DurableEntity, aio.DurableEntity),
     "Supervisor": (clusterkit.Supervisor, aio.Supervisor),
     "Platform": (Platform, _platform),

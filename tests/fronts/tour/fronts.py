@@ -52,7 +52,7 @@ ADAPTERS = {"trio": TrioAdapter, "aio": original, "blocking": BlockingAdapter}
 
 @cache
 def _on_asyncio(cls):
-    names = ("Supervisor", "DurableEntity", "Entity", "GenServer")
+    names = ("Supervisor", "DurableEntity", "StatefulEntity", "Entity", "GenServer")
     base = next(name for name in names if issubclass(cls, getattr(clusterkit, name)))
     return type(cls.__name__, (cls, getattr(aio, base)), {"__module__": cls.__module__})
 

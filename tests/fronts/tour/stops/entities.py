@@ -1,6 +1,6 @@
 """Plain entities, and their reminders."""
 
-from clusterkit import Entity, call
+from clusterkit import Entity, StatefulEntity, call
 from tests.fronts.tour.fronts import until
 from tests.fronts.tour.recorder import hook
 from tests.fronts.tour.visit import Needs
@@ -78,3 +78,23 @@ async def reminders(node):
     cart = node.entity(Cart, "ann")
     assert await cart.call(Cart.plan) == ["milk", "cake"]
     await until(lambda: cart.call(Cart.add), ["milk"])
+
+
+class Room(StatefulEntity[list[str]], kind="room"):
+    @hook
+    def initial(self):
+        return [self.key]
+
+    @call
+    def enter(self, *players):
+        self.state = [*self.state, *players]
+        return self.state
+
+
+@Needs(entities=[Room])
+async def typed_state(node, peer):
+    for key in "abcd":
+        assert await node.entity(Room, key).call(Room.enter, "ann") == [key, "ann"]
+    await peer.shutdown()
+    for key in "abcd":
+        assert await node.entity(Room, key).call(Room.enter) == [key, "ann"]
