@@ -9,28 +9,19 @@ from tempfile import TemporaryDirectory
 
 import trio
 
-from clusterkit import Entity, call, create_cluster
+from clusterkit import StatefulEntity, call, create_cluster
 from clusterkit.errors import NodeDown
 from clusterkit.events import HostsChanged
 
 cluster = partial(create_cluster, port=0, cookie="monster")
 
 
-class Cart(Entity, kind="cart"):
-    def __init__(self) -> None:
-        self.items: dict[str, int] = {}
-
-    def dump(self) -> dict[str, int]:
-        return self.items
-
-    def load(self, value: dict[str, int]) -> None:
-        self.items = value
-
+class Cart(StatefulEntity[dict[str, int]], kind="cart"):
     @call
     async def put(self, item: str, n: int) -> dict[str, int]:
-        self.items[item] = n
+        self.state[item] = n
         await self.save()
-        return dict(self.items)
+        return self.state
 
 
 async def host(name: str, seed: str, store: str) -> None:

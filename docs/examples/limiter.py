@@ -12,20 +12,13 @@ from functools import partial
 from clusterkit import aio, call
 
 
-class Limiter(aio.Entity, kind="limit"):
+class Limiter(aio.StatefulEntity[list[float]], kind="limit"):
     idle = 60
-    hits: tuple[float, ...] = ()
-
-    def dump(self) -> tuple[float, ...]:
-        return self.hits
-
-    def load(self, value: tuple[float, ...]) -> None:
-        self.hits = value
 
     @call
     async def allow(self, per_minute: int) -> bool:
-        recent = [hit for hit in self.hits if hit > time.time() - 60]
-        self.hits = (*recent, time.time())[:per_minute]
+        recent = [hit for hit in self.state if hit > time.time() - 60]
+        self.state = [*recent, time.time()][:per_minute]
         return len(recent) < per_minute
 
 

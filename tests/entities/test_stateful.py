@@ -296,5 +296,7 @@ async def test_a_state_in_the_constructor_is_refused(sim):
 def test_a_wrong_class_is_refused_at_its_statement(state, body, remedy):
     with pytest.raises(ConfigError, match=remedy):
         new_class(
-            "Wrong", (StatefulEntity[state],), exec_body=lambda names: names.update(body)
+            "Wrong",
+            (StatefulEntity[state],),
+            exec_body=lambda names: names.update(body),
         )

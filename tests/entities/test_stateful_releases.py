@@ -102,7 +102,7 @@ async def test_a_rollback_with_a_store_loses_no_newer_field(sim):
     await deploy.call("replace", {"score": 3, "badge": 1})
     await deploy(release("score"))
     await deploy.call("update", {"score": 4})
-    with pytest.raises(RemoteFault, match="a newer release has stored Player.badge"):
+    with pytest.raises(RemoteFault, match=r"newer release has stored Player\.badge"):
         await deploy.call("replace", {"score": 5})
     await deploy(release("score badge"))
     assert await deploy.call("get") == {"score": 4, "badge": 1}

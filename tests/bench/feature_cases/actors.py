@@ -178,6 +178,22 @@ async def entity_save(bench, size):
     await bench.time(ref.call, cart.change)
 
 
+@case("entity.state", 10, 1000, unit="rows of 100 B", floor="json.both")
+async def entity_state(bench, size):
+    """A call that changes one number in the state of a `StatefulEntity`."""
+
+    class Room(bench.base.StatefulEntity[list[dict[str, Any]]], kind="room"):
+        def initial(self):
+            return rows(size)
+
+        @call
+        def change(self) -> None:
+            self.state[0]["count"] += 1
+
+    ref = await bench.entity(Room)
+    await bench.time(ref.call, Room.change)
+
+
 @case("entity.shutdown", 50, 2000, unit="entities", on=ACTORS)
 async def entity_shutdown(bench, size):
     """One plain entity in the shutdown of its host."""

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 
 import pytest
+from pydantic import SecretStr
 
 from clusterkit import StatefulEntity, call
 from tests.durable.hosts import ROOT, Hosts
@@ -14,7 +15,7 @@ from tests.operation.cli.releases_python import python
 @dataclass
 class Quiz:
     score: int = 0
-    password: str = ""
+    password: SecretStr | None = None
 
 
 class Room(StatefulEntity[Quiz], kind="room", version=2):
@@ -25,16 +26,16 @@ class Room(StatefulEntity[Quiz], kind="room", version=2):
     @call
     async def add(self, n: int, saves: bool = False) -> list[object]:
         self.state.score += n
-        self.state.password = self.state.password or f"sesame{n}"
+        self.state.password = self.state.password or SecretStr(f"sesame{n}")
         if saves:
             await self.save()
-        return [self.state.score, self.state.password]
+        return [self.state.score, self.state.password.get_secret_value()]
 
 
 @dataclass
 class RenamedQuiz:
     points: int = 0
-    password: str = ""
+    password: SecretStr | None = None
 
 
 class Careless(StatefulEntity[RenamedQuiz], kind="room", version=2):
@@ -55,7 +56,9 @@ async def test_show_and_edit_hide_and_keep_a_secret(foo, at_foo, tmp_path):
         assert ran.data["state"]["score"] == 3
         assert "sesame" not in ran.out
     file, row = tmp_path / "edit.json", ran.data
-    edit = partial(at_foo, "entity", "edit", "room/k", file, "--revision", row["revision"])
+    edit = partial(
+        at_foo, "entity", "edit", "room/k", file, "--revision", row["revision"]
+    )
     file.write_text(json.dumps(row["state"] | {"score": "many"}))
     assert "does not fit Room" in (await edit()).err
     file.write_text(json.dumps(row["state"] | {"score": 7}))
@@ -81,7 +84,7 @@ async def test_a_value_of_dump_is_checked_and_rewritten(foo, at_foo):
     assert "points" in refused.out + refused.err
     assert (await at_foo("entity", "rewrite", "room")).status == 0
     _, row = await foo.store.load_encoded("room", "old")
-    assert row == b'{"version":2,"state":{"score":5,"password":""}}'
+    assert row == b'{"version":2,"state":{"score":5,"password":null}}'
 
 
 async def test_show_and_check_need_no_store(start_node, cli):
@@ -118,9 +121,10 @@ class Room({base}, kind="room"):
     {body}
 
     @call
-    def play(self) -> str:
+    async def play(self) -> str:
         self.state.phase = Phase.OVER
         self.state.seats.setdefault("ann", Seat()).score += 1
+        await self.save()
         return repr(self.state.seats)
 """
 DUMP = """def __init__(self): self.state = Game()
@@ -130,13 +134,13 @@ DUMP = """def __init__(self): self.state = Game()
 
 async def test_a_dump_of_the_states_class_is_converted_without_migrate(tmp_path):
     (tmp_path / "old.py").write_text(SOURCE.format(base="Entity", body=DUMP))
-    (tmp_path / "new.py").write_text(SOURCE.format(base="StatefulEntity[Game]", body=""))
+    (tmp_path / "new.py").write_text(
+        SOURCE.format(base="StatefulEntity[Game]", body="")
+    )
     with Hosts(tmp_path, str(tmp_path / "app.db")) as hosts:
         await hosts.start("a", "room=old:Room")
         async with hosts.client() as client:
             await client.call("room/k", "play")
-        await hosts.end("a")
-        await hosts.start("a", "room=old:Room")
         port = hosts.addresses["a"].rpartition(":")[2]
         words = "-m", "clusterkit", "-p", port, "entity", "check", "room", "new:Room"
         checked = await python(ROOT, tmp_path, *words)

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 import trio
 
-from clusterkit import Config
+from clusterkit import Config, StatefulEntity, call
 from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.notation import as_json
@@ -67,6 +67,25 @@ async def test_an_operator_sees_all_of_an_entity(sim):
     assert "private timer" in cards["timers"]
     assert "No tasks" in (await page.cards(entities="baskets"))["tasks"]
     await sim.crash("host")
+
+
+@pytest.mark.parametrize("store", ["app.db", None])
+@once
+async def test_a_typed_state_is_shown(sim, store):
+    class Room(StatefulEntity[dict[str, int]], kind="rooms"):
+        @call
+        def score(self, exits=False):
+            self.state["ann"] = 3
+            if exits:
+                self.exit()
+
+    front = await sim.start("front")
+    host = await sim.start("host", store=store, seeds=[front.address], entities=[Room])
+    await until(lambda: front._runtime.router.placement.kinds)
+    for exits, text in (False, "ann3"), (True, "ann3" if store else "does not run"):
+        await host.entity(Room, "k").call(Room.score, exits)
+        await trio.sleep(1)
+        assert text in (await Page(front).cards(entities="rooms", key="k"))["state"]
 
 
 @once
