@@ -14,7 +14,7 @@ from clusterkit.aio import bridge
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.credit import MAX_AHEAD
 from clusterkit.bridge.requests import RunAsync
-from clusterkit.cluster.services import channels
+from clusterkit.cluster.services import channels, send_windows, subscriptions
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
@@ -176,7 +176,7 @@ async def test_a_shutdown_delivers_a_burst():
 
 @on_asyncio
 async def test_a_handler_that_lags_slows_its_sender(monkeypatch):
-    monkeypatch.setattr(channels, "MAX_LAG", 5)
+    monkeypatch.setattr(subscriptions, "MAX_LAG", 5)
     async with aio.create_cluster("foo", **HERE) as node:
         released = asyncio.Event()
         await node.channels.join("news", lambda _: released.wait())
@@ -187,6 +187,47 @@ async def test_a_handler_that_lags_slows_its_sender(monkeypatch):
             await node.channels.send("news", number)
         assert len(tasks) == 10
         released.set()
+
+
+@pytest.mark.parametrize("why", ["slow handler", "client", "older release"])
+@on_asyncio
+async def test_a_member_that_may_lag_slows_its_sender(why, monkeypatch):
+    monkeypatch.setattr(subscriptions, "MAX_LAG", 8)
+    monkeypatch.setattr(send_windows, "MAX_LAG", 8)
+    monkeypatch.setattr(send_windows, "WINDOW", 16)
+    released, got = asyncio.Event(), []
+
+    async def note(message):
+        if why == "slow handler":
+            await released.wait()
+        got.append(message.value)
+
+    async def tasks_for(count):
+        before = len(tasks)
+        for number in range(count):
+            await node.channels.send("news", number)
+        return len(tasks) - before
+
+    async with (
+        aio.create_cluster("foo", **HERE) as node,
+        aio.create_cluster("bar", **HERE) as peer,
+        aio.create_client("web", nodes=[peer.address], cookie=HERE["cookie"]) as client,
+    ):
+        await (client if why == "client" else peer).channels.join("news", note)
+        await node.meet(peer.address)
+        while not await node.channels.members("news"):
+            await asyncio.sleep(0.001)
+        with monkeypatch.context() as patch:
+            if why == "older release":  # it never says that it keeps up
+                patch.setattr(subscriptions, "MAX_LAG", 0)
+            tasks = counted(monkeypatch, RunAsync, "begin")
+            await tasks_for(MAX_AHEAD + 40)
+            assert await tasks_for(20) == 20
+        released.set()
+        await until(lambda: len(got) == MAX_AHEAD + 60)
+        async with asyncio.timeout(30):
+            while why != "client" and await tasks_for(1):
+                await asyncio.sleep(0.001)
 
 
 @on_asyncio
