@@ -185,7 +185,7 @@ async def test_each_stream_keeps_the_context_of_its_request(where):
 
 
 @on_asyncio
-async def test_context_flows_to_middleware_and_not_to_the_next_call(where):
+async def test_context_flows_from_middleware_and_not_to_the_next_call(where):
     """github.com/Kludex/starlette/issues/1081
 
     And github.com/modelcontextprotocol/python-sdk/issues/2208.
@@ -194,7 +194,7 @@ async def test_context_flows_to_middleware_and_not_to_the_next_call(where):
         for name in "ab":
             user.set(name)
             assert await source.call(Source.become, name * 2) == name
-    assert users.after == ["aa", "bb"]
+    assert users.after == ["a", "b"]  # the async handler has had a task of its own
 
 
 @on_asyncio
