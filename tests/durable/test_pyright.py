@@ -15,6 +15,7 @@ from tests.docs.checkouts import ROOT, run_python
 FILES = [
     "tests/structure/typing/durable.py",
     "tests/structure/typing/logs.py",
+    "tests/structure/typing/simulations.py",
     "tests/structure/typing/read_only.py",
     "tests/structure/typing/find.py",
     "tests/structure/typing/log_read.py",

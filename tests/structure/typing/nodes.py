@@ -27,16 +27,9 @@ from clusterkit import (
     load_settings,
     register,
 )
-from clusterkit.aio import AioNode
 from clusterkit.core import Entry, rounds
 from clusterkit.node.node_statistics import NodeStatistics
-from clusterkit.testing import (
-    ClusterSimulation,
-    MemoryDisk,
-    MemoryNetwork,
-    aio as testing_aio,
-    simulate,
-)
+from clusterkit.testing import ClusterSimulation, MemoryDisk, MemoryNetwork, simulate
 
 if TYPE_CHECKING:
     from clusterkit.errors import ClusterError
@@ -96,10 +89,6 @@ class Shop(GenServer):
         self.monitor(5)  # type: ignore[arg-type]
         self.send_after("1", "closed")  # type: ignore[arg-type]
         self.name = "other"  # type: ignore[misc]
-
-    async def init(self) -> None:
-        self.run_every(1, self.close)
-        self.run_every(1, self.handle_info)  # type: ignore[arg-type]
 
     async def handle_info(self, message: object) -> None:
         if isinstance(message, Down):
@@ -231,22 +220,6 @@ def simulation() -> None:
     assert_type(simulate(main, seed=1).hash, str)
     simulate(main, seed="1")  # type: ignore[arg-type]
     simulate(lambda sim: None)  # type: ignore[arg-type, return-value]
-
-
-def simulation_on_asyncio() -> None:
-    @testing_aio.simulated(seeds=range(3))
-    async def test_shop(sim: testing_aio.AioSimulation) -> None:
-        assert_type(await sim.start("a", actors={"shop": Shop}, disk=True), AioNode)
-        assert_type(await sim.restart("a"), AioNode)
-        assert_type(sim.nodes["a"], AioNode)
-        assert_type(sim.disk("a"), MemoryDisk)
-        await sim.crash("a", True)  # type: ignore[call-arg]
-        sim.delay("a", "b", "1")  # type: ignore[arg-type]
-
-    async def on_trio(sim: ClusterSimulation) -> None: ...
-
-    test_shop()
-    testing_aio.simulate(on_trio)  # type: ignore[arg-type]
 
 
 def errors(error: ClusterError) -> None:

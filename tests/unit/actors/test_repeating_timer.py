@@ -144,3 +144,15 @@ async def test_a_wrong_argument_fails_the_start(seconds, name, remedy):
     async with alone() as node:
         with pytest.raises(ConfigError, match=remedy):
             await node.start("wrong", Wrong, [])
+
+
+@virtual
+async def test_a_handler_may_have_the_name_run_every():
+    class Scheduler(GenServer):
+        @call
+        def run_every(self, seconds, job):
+            return f"{job} every {seconds}"
+
+    async with alone() as node:
+        scheduler = await node.start("scheduler", Scheduler)
+        assert await scheduler.call(Scheduler.run_every, 5, "mail") == "mail every 5"
