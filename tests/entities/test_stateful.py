@@ -180,6 +180,66 @@ async def test_a_misfit_in_a_save_loses_no_earlier_change(store_url):
     assert row == b'{"version":1,"state":["one","two"]}'
 
 
+@Promise("state-survives-bug")
+@pytest.mark.parametrize("saves", [False, True])
+@once
+async def test_a_call_fails_if_a_concurrent_crash_drops_its_changes(sim, saves):
+    class Notes(notes()):
+        @cast(concurrent=True)
+        async def crash_soon(self):
+            await trio.sleep(0.1)
+            self.change("lost", "bug")
+
+        @call
+        async def slowly(self):
+            await trio.sleep(0.2)
+            await (self.saved("lost") if saves else trio.sleep(0))
+
+    node = await sim.start("a", entities=[Notes], store=STORE)
+    ref = node.entity(Notes, "k")
+    await ref.call(Notes.by_call, "one")
+    await ref.cast(Notes.crash_soon)
+    with pytest.raises(RemoteFault, match="another handler has crashed"):
+        await ref.call(Notes.slowly)
+    assert await ref.call(Notes.get) == ["one"]
+
+
+@stores
+@once
+async def test_a_failed_start_after_a_crash_loses_nothing(sim, store):
+    endings = [None, "bug", "misfit", None]
+
+    class Notes(notes()):
+        async def init(self):
+            self.change("init", endings.pop(0))
+
+    ref = (await sim.start("a", entities=[Notes], store=store)).entity(Notes, "k")
+    await ref.call(Notes.by_call, "one")
+    for _ in range(3):
+        with pytest.raises(RemoteFault):
+            await ref.call(Notes.by_call, "lost", "bug")
+    assert await ref.call(Notes.get) == ["init", "one", "init"]
+
+
+@stores
+@once
+async def test_a_watcher_gets_the_state_that_a_crash_has_left(sim, store):
+    class Notes(notes()):
+        def change(self, note, ending=None):
+            self.lines.publish([*self.state, note])
+            super().change(note, ending)
+
+    ref = (await sim.start("a", entities=[Notes], store=store)).entity(Notes, "k")
+    await ref.call(Notes.by_call, "one")
+    async with ref.subscribe(Notes.lines) as updates:
+        await ref.cast(Notes.by_cast, "lost", "bug")
+        seen = []
+        with trio.move_on_after(10):
+            async for update in updates:
+                seen.append(update.value)
+    assert seen[-1] == ["one"]
+
+
 @once
 async def test_a_reminder_that_leaves_a_misfit_is_not_handled(sim):
     cls = notes()
