@@ -172,6 +172,20 @@ async def test_the_tasks_that_a_handler_waits_for_are_its_branches(sim):
 
 
 @once
+async def test_a_repeating_timer_has_the_name_of_its_method(sim):
+    class Sweeper(GenServer):
+        async def init(self):
+            self.run_every(5, self.sweep)
+
+        def sweep(self):
+            pass
+
+    node = await sim.start("a", actors={"sweeper": Sweeper})
+    [timer] = (await show(node, "sweeper"))["timers"]
+    assert timer["message"] == "sweep every 5 s"
+
+
+@once
 async def test_timers_tasks_and_watchers_of_another_node(sim):
     a = await sim.start("a", actors={"bank": Bank})
     b = await sim.start("b", seeds=[a.address])
