@@ -4,6 +4,7 @@ import asyncio
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, suppress
+from contextvars import ContextVar
 from math import inf
 
 import pytest
@@ -14,7 +15,7 @@ from clusterkit.aio import bridge
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.credit import MAX_AHEAD
 from clusterkit.bridge.requests import RunAsync
-from clusterkit.cluster.services import channels, send_windows, subscriptions
+from clusterkit.cluster.services import batches, channels, send_windows, subscriptions
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
@@ -228,6 +229,48 @@ async def test_a_member_that_may_lag_slows_its_sender(why, monkeypatch):
         async with asyncio.timeout(30):
             while why != "client" and await tasks_for(1):
                 await asyncio.sleep(0.001)
+
+
+@pytest.mark.parametrize("front", ["aio", "blocking"])
+@on_asyncio
+async def test_a_backlog_crosses_to_another_thread_in_batches(
+    front, monkeypatch, caplog
+):
+    monkeypatch.setattr(batches, "SLICE_SECONDS", inf)
+    crossings = counted(monkeypatch, batches.BatchSubscription, "_handle")
+    got, user, released = [], ContextVar("user", default=None), asyncio.Event()
+    loop = asyncio.get_running_loop()
+
+    async def on_asyncio(message):
+        await released.wait()
+        if note(message):
+            got.append(await node.channels.leave("news.*"))
+
+    def in_thread(message):
+        asyncio.run_coroutine_threadsafe(released.wait(), loop).result()
+        if note(message):
+            got.append(node.blocking.channels.leave("news.*"))
+
+    def note(message):
+        got.append((message.value, user.get()))
+        user.set("ann")
+        if message.value == 5:
+            raise ValueError("no")
+        return message.value == 20
+
+    async with aio.create_cluster("foo", **HERE) as node:
+        if front == "aio":
+            await node.channels.join("news.*", on_asyncio)
+        else:
+            await asyncio.to_thread(node.blocking.channels.join, "news.*", in_thread)
+        for number in range(30):
+            await node.channels.send(f"news.{number}", number)
+        await node.channels.statistics()  # behind the sends
+        released.set()
+        await until(lambda: True in got)
+    assert got == [*((number, None) for number in range(21)), True]
+    assert "channel=news.5 " in caplog.text
+    assert len(crossings) <= 3
 
 
 @on_asyncio
