@@ -193,7 +193,8 @@ async def test_a_call_fails_if_a_concurrent_crash_drops_its_changes(sim, saves):
         @call
         async def slowly(self):
             await trio.sleep(0.2)
-            await (self.saved("lost") if saves else trio.sleep(0))
+            if saves:
+                await self.saved("lost")
 
     node = await sim.start("a", entities=[Notes], store=STORE)
     ref = node.entity(Notes, "k")
