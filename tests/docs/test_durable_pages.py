@@ -93,7 +93,7 @@ async def test_mail_that_goes_out_twice_has_one_id(sim, load):
             is_sent.set()
 
     invoice = load(
-        "explanation/durable-entities.md", "class Invoice", mail=mail
+        "how-to/state-that-survives.md", "class Invoice", mail=mail
     ).Invoice
     node = await sim.start("a", entities=[invoice], store="db")
     await node.entity(invoice, "ann").call(invoice.approve)
