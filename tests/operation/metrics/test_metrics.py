@@ -126,7 +126,7 @@ async def test_the_counters_of_a_peer_outlive_its_link(sim):
 
 
 def test_the_reference_names_every_metric():
-    page = (Path(__file__).parents[3] / "docs/reference/monitoring.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/how-to/metrics.md").read_text()
     names = series.COUNTERS | series.GAUGES | series.HISTOGRAMS
     assert [name for name in names if f"`{name}`" not in page] == []
 
