@@ -19,7 +19,7 @@ DEPLOY = "how-to/deploy-a-change.md"
 async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load):
     page = load(DEPLOY, "class OldWallet")
     first, second = opened(page.OldAccount), opened(page.Account)
-    third = opened(load("reference/stored-data.md", "version=3").Account)
+    third = opened(load(DEPLOY, "version=3").Account)
     read, changed = ("read", "put", {}), ("changed", "put", {})
 
     await release(
@@ -35,7 +35,7 @@ async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load)
 
 @few_seeds
 async def test_former_name_of_a_handler_takes_calls_and_posts(sim, load):
-    class Account(load(DEPLOY, "add = deposit").Account):
+    class Account(load("how-to/change-a-handler.md", "add = deposit").Account):
         @call
         def balance(self):
             return self.state
@@ -65,7 +65,7 @@ class OldCart(Entity, kind="cart"):
 
 @few_seeds
 async def test_entity_becomes_durable(sim, load):
-    cart = opened(load("reference/stored-data.md", "class Basket").Cart)
+    cart = opened(load(DEPLOY, "class Basket").Cart)
     await release(sim, OldCart, ("ann", "put", {"tea": 2}))
     assert await release(sim, cart, ("ann", "put", {})) == [{"items": {"tea": 2}}]
     await release(sim, OldCart, ("ann", "put", {"tea": 3}))

@@ -76,7 +76,7 @@ async def test_an_old_entry_migrates_and_an_old_caller_refuses_a_new_one(
 
 @simulated
 async def test_a_list_moves_into_a_log_once(sim, load):
-    page = load("reference/stored-data.md", "class Ticket")
+    page = load(PAGE, "class Ticket")
 
     class Old(DurableEntity[page.Notes], kind="ticket"):
         pass
