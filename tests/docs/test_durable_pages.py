@@ -92,9 +92,7 @@ async def test_mail_that_goes_out_twice_has_one_id(sim, load):
             sim.store("db").down()
             is_sent.set()
 
-    invoice = load(
-        "how-to/state-that-survives.md", "class Invoice", mail=mail
-    ).Invoice
+    invoice = load("how-to/state-that-survives.md", "class Invoice", mail=mail).Invoice
     node = await sim.start("a", entities=[invoice], store="db")
     await node.entity(invoice, "ann").call(invoice.approve)
     await is_sent.wait()

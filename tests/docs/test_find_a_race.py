@@ -11,7 +11,7 @@ import pytest
 from .checkouts import ROOT, run_python
 from .pages import blocks
 
-PAGE = ROOT / "docs" / "how-to" / "find-a-race.md"
+PAGE = ROOT / "docs" / "how-to" / "test-your-actors.md"
 PICTURE = PAGE.with_name("last-seat.svg")
 BLOCKS = blocks(PAGE)
 PROGRAM, TEST, MENDED = [block for block in BLOCKS if block.saved_as]
