@@ -91,8 +91,8 @@ def test_the_page_shows_the_whole_service_in_under_100_lines():
 def test_the_page_states_the_bounds_of_a_line():
     text = PAGE.read_text("utf-8")
     assert f"When {lines.MAX_WAITING:,} runs wait, `start`" in text
-    reference = (ROOT / "docs/reference/queues.md").read_text("utf-8")
-    assert f"add up to {MAX_BACKLOG:,}" in reference
+    queues = (ROOT / "docs/how-to/queues.md").read_text("utf-8")
+    assert f"add up to {MAX_BACKLOG:,}" in queues
 
 
 @once
