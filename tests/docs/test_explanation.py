@@ -105,7 +105,7 @@ def test_the_picture_of_the_floors_has_every_package():
 
 
 def test_the_shares_of_a_ring_are_as_told():
-    text = (DOCS / "explanation" / "ring.md").read_text()
+    text = (DOCS / "how-to" / "ring.md").read_text()
     table = re.findall(r"^\| (\d+) \| ([\d.]+) % \| ([\d.]+) % \|$", text, re.MULTILINE)
     assert len(table) == 4
     for weight, fullest, emptiest in table:

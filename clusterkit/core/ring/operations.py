@@ -92,7 +92,8 @@ def remove_dead(step: RingStep, name: str) -> None:
 def leave(step: RingStep) -> None:
     """Leave the ring, and cancel pending requests to unite rings.
 
-    A node that is alone only cancels the requests.
+    A node that is alone only cancels the requests. It keeps its list of members, because
+    nodes that were removed while they were down learn of their removal from that list.
     """
     local = step.local
     if local.alone:
