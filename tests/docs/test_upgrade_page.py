@@ -52,7 +52,7 @@ def test_a_run_after_a_lock_timeout_leaves_a_valid_index(
 
     tables = run('cluster-cli store sql "$STORE"').stdout
     postgres.execute(tables[: tables.index("-- For the metric of lines")], database)
-    page = ROOT / "docs/reference/older-releases.md"
+    page = ROOT / "docs/how-to/upgrade.md"
     [commands] = [block.text for block in blocks(page) if "rebuild=" in block.text]
     commands = re.sub(r"(?m)^\$ ", "", commands)
 
@@ -85,7 +85,7 @@ def test_a_run_after_a_lock_timeout_leaves_a_valid_index(
 )
 def test_psql_gets_the_database_of_each_url_that_a_host_accepts(scheme, query):
     store = f"{scheme}://owner:a+b@localhost:5433/shop{query}"
-    page = (ROOT / "docs/reference/older-releases.md").read_text()
+    page = (ROOT / "docs/how-to/upgrade.md").read_text()
     [command] = re.findall(r"(?m)^\$ (url=.*)", page)
     url = subprocess.check_output(
         ["bash", "-e", "-c", f'{command}\nprintf %s "$url"'],

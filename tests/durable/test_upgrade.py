@@ -36,7 +36,7 @@ OLD, NEW = PREVIOUS_RELEASE, ROOT.name
 """A release goes by its folder, because the checkout may still have the previous version."""
 
 FORMAT = "internals/store-format.md"
-OLDER = "reference/older-releases.md"
+UPGRADE = "how-to/upgrade.md"
 
 HOSTS = ("one", "two")
 CALLERS = {"first": "client", "web": "node", "last": "client"}
@@ -380,7 +380,7 @@ def test_the_owner_brings_an_older_store_up_to_date(
     store = Store(postgres, tmp_path, release_without_sagas)
     present = Store(postgres, tmp_path, ROOT).query(SCHEMA)
     assert store.query(SCHEMA) != present
-    store.run_as_owner(block_with(OLDER, "For their durable tasks"), ROOT)
+    store.run_as_owner(block_with(UPGRADE, "For their durable tasks"), ROOT)
     assert store.query(SCHEMA) == present
 
 
@@ -389,5 +389,5 @@ def test_the_owner_migrates_a_store_of_0_6_0(tmp_path, postgres, release_without
     store = Store(postgres, tmp_path, release_without_names)
     present = Store(postgres, tmp_path, ROOT).query(SCHEMA)
     assert store.query(SCHEMA) != present
-    store.run_as_owner(block_with(OLDER, "For the metric of lines"), ROOT)
+    store.run_as_owner(block_with(UPGRADE, "For the metric of lines"), ROOT)
     assert store.query(SCHEMA) == present
