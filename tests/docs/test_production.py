@@ -1,4 +1,4 @@
-"""The commands and settings of the section on production work on real servers."""
+"""The commands and settings for backups, failovers and PgBouncer work on real servers."""
 
 import configparser
 import os
@@ -28,12 +28,13 @@ from tests.waiting import until
 from .checkouts import ROOT
 from .pages import FENCE
 
-PAGE = (ROOT / "docs/how-to/store.md").read_text(encoding="utf-8")
-SECTION = PAGE.partition("\n## Production\n")[2].partition("\n## ")[0]
-BLOCKS = [found[4] for found in FENCE.finditer(SECTION)]
+STORE = (ROOT / "docs/how-to/store.md").read_text(encoding="utf-8")
+SECTION = STORE.partition("\n### Connections and PgBouncer\n")[2].partition("\n#")[0]
+(POOLER,) = (found[4] for found in FENCE.finditer(SECTION))
+PAGE = (ROOT / "docs/how-to/backups.md").read_text(encoding="utf-8")
+BLOCKS = [found[4] for found in FENCE.finditer(PAGE)]
 # A new block on the page fails here, until a test runs it.
-SYNCHRONOUS, CHECK, POOLER, *BACKUPS = BLOCKS
-PG_BACKUP, PG_RESTORE, BACKUP, RESTORE = BACKUPS
+SYNCHRONOUS, CHECK, PG_BACKUP, PG_RESTORE, BACKUP, RESTORE = BLOCKS
 
 
 async def run(block, folder, server=None):

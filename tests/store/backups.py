@@ -1,4 +1,4 @@
-"""The tables that the backup of "Run a store" selects."""
+"""The tables that the backup of "Backups and failovers" selects."""
 
 import re
 import subprocess
@@ -7,7 +7,7 @@ from pathlib import Path
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.schema import script
 
-PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "store.md"
+PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "backups.md"
 
 
 def documented_pattern():
