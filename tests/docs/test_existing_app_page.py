@@ -1,4 +1,4 @@
-"""The shop and the Django app of "In an app with SQLAlchemy or Django" work."""
+"""The shop and the Django app of "Your own tables" work."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from .checkouts import ROOT, run_python
 from .pages import blocks
 
 PAGE = ROOT / "docs" / "how-to" / "sqlalchemy-and-django.md"
-REFERENCE = ROOT / "docs" / "reference" / "transactions.md"
 SHOP = ROOT / "docs" / "examples" / "web" / "shop"
 
 
@@ -73,11 +72,7 @@ def project(tmp_path, postgres, database):
         "HOST": address["host"][0],
         "PORT": address["port"][0],
     }
-    files = {
-        block.saved_as: block.text
-        for block in (*blocks(PAGE), *blocks(REFERENCE))
-        if block.saved_as
-    }
+    files = {block.saved_as: block.text for block in blocks(PAGE) if block.saved_as}
     files["settings.py"] = (
         "INSTALLED_APPS = ['club', 'clusterkit.django']\n"
         f"DATABASES = { ({'default': default}) }"
