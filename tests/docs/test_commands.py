@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from .conftest import FirstRun
     from .pages import Block
 
-FOLLOWED = [f"docs/how-to/{name}.md" for name in ("cookie", "tls", "discovery")]
+FOLLOWED = [f"docs/how-to/{name}.md" for name in ("security", "tls", "discovery")]
 SPAN = re.compile(r"`(?:bin/)?cluster-cli ([^`<\[*…]+)`")
 IN_SENTENCES = {c for page in PAGES for c in SPAN.findall(page.read_text("utf-8"))}
 LANGUAGES = {"sh", "console", "ini"}

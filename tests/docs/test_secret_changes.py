@@ -97,7 +97,7 @@ def parts(name: str, separator: str) -> list[str]:
 
 
 def test_the_rotation_of_the_cookie(operator, tmp_path):
-    start, rotation, _ = parts("cookie.md", "For each step|<!-- test: stop bar -->")
+    start, rotation, _ = parts("security.md", "For each step|<!-- test: stop bar -->")
     operator.start(start, "foo@127.0.0.1:7022 bar@127.0.0.1:7023")
     old = (tmp_path / ".clusterkit.cookie").read_text()
     operator.follow(rotation)

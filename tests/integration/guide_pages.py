@@ -46,8 +46,8 @@ class Unit:
 
 
 def cookie_steps(old, new):
-    """Return the values that cookie.md gives the variable in a rotation."""
-    script = block("cookie.md", "bash") + 'printf "%s|" "$step1" "$step2" "$step3"'
+    """Return the values that security.md gives the variable in a rotation."""
+    script = block("security.md", "bash") + 'printf "%s|" "$step1" "$step2" "$step3"'
     printed = subprocess.check_output(
         ["/bin/sh", "-c", script], env={"old": old, "new": new}, text=True
     )

@@ -476,14 +476,14 @@ class Kubernetes(Pods):
 
 
 class Ipv6Tls(Kubernetes):
-    """The same pods with IPv6 addresses, DNS, and the reference's recipe for TLS."""
+    """The same pods with IPv6 addresses, DNS, and the recipe of tls.md."""
 
     network = "fd77::"
 
     def __init__(self, folder):
         super().__init__(folder)
         run("ip", "addr", "add", f"{self.network}1/64", "dev", "switch", "nodad")
-        tls = block("../reference/security.md", "text", "volumes:")
+        tls = block("tls.md", "text", "volumes:")
         self.manifest = Manifest(with_dns() + tls)
         for made in ("ca.key", "foo.key", "tool.key"):
             script = block("tls.md", "sh", f"-keyout {made}")
