@@ -11,7 +11,8 @@ where bar runs, `<!-- test: kill uvicorn -->` sends SIGKILL, and
 `<!-- test: status 1 -->` expects the next block to fail so.
 `<!-- test: eventually -->` repeats the command before the next `text` block
 until it prints that. After `<!-- test: background baz -->` the next command
-goes on in a terminal of its own, as the node baz.
+goes on in a terminal of its own, as the node baz. After `<!-- test: no-output -->`
+the `text` blocks up to the next command are not compared with anything.
 """
 
 from __future__ import annotations
@@ -152,6 +153,8 @@ class Follower:
             self._repeats = True
         elif verb == "background":
             self._background = word
+        elif verb == "no-output":
+            self._last = None
         elif verb == "kill":
             self._running.pop(word).close()
         else:

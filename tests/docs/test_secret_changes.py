@@ -106,7 +106,7 @@ def test_the_rotation_of_the_cookie(operator, tmp_path):
 
 
 def test_the_renewal_and_the_change_of_the_ca(operator, tmp_path):
-    start, changes = parts("tls.md", "## Renew certificates")
+    start, changes, _ = parts("tls.md", "## Renew certificates|## TLS in Kubernetes")
     (options,) = re.findall("--tls-cert tool.*", start)
     operator.start(start, "foo@127.0.0.1:7022", options)
     old = (tmp_path / "ca.pem").read_text()
