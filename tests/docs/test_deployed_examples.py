@@ -4,6 +4,7 @@
 durable entities.
 """
 
+from contextlib import suppress
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -11,7 +12,7 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
-from clusterkit import GenServer, cast, now, task
+from clusterkit import GenServer, Rejected, cast, now, task
 from clusterkit.testing import simulated
 from tests.waiting import eventually
 
@@ -62,6 +63,29 @@ async def test_a_limiter_forgets_only_unsaved_hits_of_a_killed_host(
     await site.disturb("foo")
     await eventually(site.is_settled)
     assert await allowed() == (on_foo if (event, store) == (KILL, None) else set())
+
+
+@both_events
+@one_seed
+async def test_an_auction_forgets_only_the_bids_on_a_killed_host(sim, example, event):
+    auction, site, lots = example("auction"), Deployment(sim, event), range(10)
+    cls, bid = auction.Lot, auction.Bid("ann", 1)
+
+    async def accepted():
+        keys = set()
+        for key in lots:
+            with suppress(Rejected):
+                await site.entity(cls, key).call(cls.bid, bid)
+                keys.add(key)
+        return keys
+
+    await site.host(*auction.ENTITIES, store=None)
+    assert await accepted() == {*lots}
+    on_foo = {key for key in lots if site.node.owner(key, kind="lot").id == "foo"}
+    assert on_foo
+    await site.disturb("foo")
+    await eventually(site.is_settled)
+    assert await accepted() == (on_foo if event == KILL else set())
 
 
 @both_events

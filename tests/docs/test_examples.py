@@ -84,6 +84,15 @@ PRINTED = {
         killed \w+
         {'tea': 1, 'milk': 1, 'sugar': 1}
     """,
+    "auction.py": r"""
+        the violin is on bar
+        the violin is on foo
+        refused: .*the best bid is 10
+        ann reads: the violin goes to bob for 12
+        bob reads: the violin goes to bob for 12
+        the screen shows {'violin': 12}
+    """,
+    "auction_deploy.py": "all seeds pass",
     "statement.py": "",
     "bank_crashes.py": "all seeds pass",
     "checkout_outage.py": "all seeds pass",
