@@ -120,10 +120,10 @@ def test_the_overviews_of_the_api_lead_to_each_page_and_repeat_none():
     assert {f"api/{page.stem}.html" for page in API} - links == set()
 
 
-def test_the_sidebar_has_three_parts():
+def test_the_sidebar_has_the_sections_of_the_index():
     soup = BeautifulSoup((SITE / "docs/index.html").read_text(), "html.parser")
     captions = [part.text for part in soup.select(".sidebar-tree .caption")]
-    assert captions == ["Manual", "More", "Internals"]
+    assert captions == ["Start", "Build", "Run", "Look up", "Project", "Internals"]
 
 
 def test_no_page_loads_anything_from_another_host():
