@@ -12,6 +12,10 @@ A cell divides a commit's rate by that of the first commit. A run's ratio is the
 slices, and the cell has the median and the range of the runs. Name one commit twice to see
 the noise.
 
+The ratios of `durable.py` to its entity by hand depend on the machine. So a release is judged
+against `BASELINE` instead, and must keep the share `MUST` of each rate. Three runs with
+`--slices 8 --seconds 0.4` have served for that.
+
 Short slices miss two kinds of cost: rare pauses, which the median hides, and work that a host
 leaves for the slices of the others. A slice of calls also includes one read of each key.
 """
