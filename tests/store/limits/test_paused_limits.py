@@ -91,6 +91,29 @@ def test_a_key_is_resumed_by_its_text_or_its_digest(stored, given):
         assert steps(queue.send()) == [1]
 
 
+@pytest.mark.parametrize("waits", [False, True])
+def test_a_pause_by_digest_is_found_by_the_key(waits):
+    def is_paused(key):
+        return usage.figures("api", key, queue.transaction)[-1]
+
+    ann, bob = digest("api", "ann"), digest("api", "bob")
+    with queue_of(Numbers()) as queue:
+        set_paused(queue, ann, bob)
+        assert queue.send(*map(queue.new, [ann, bob] * waits)) == []
+        assert (is_paused("ann"), is_paused("cy"), is_paused("")) == (
+            True,
+            False,
+            False,
+        )
+        assert set_paused(queue, "ann", is_paused=False)
+        assert (is_paused("ann"), is_paused(ann), is_paused(bob)) == (
+            False,
+            False,
+            True,
+        )
+        assert steps(queue.send()) == [1] * waits
+
+
 def test_only_steps_that_are_not_paused_can_stall():
     def stalled():
         queue.now += 5 * SECOND
