@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import ConfigError
@@ -52,6 +53,8 @@ async def result_of(returned: Any) -> Any:
     Raises:
         TypeError: The function has a `yield`, so it has not run.
     """
+    if type(returned) is CoroutineType:  # the usual case, without two calls
+        return await returned
     if inspect.isasyncgen(returned):
         raise TypeError(f"{returned.__qualname__} must not yield")
     return await returned if inspect.isawaitable(returned) else returned

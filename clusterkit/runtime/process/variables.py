@@ -11,8 +11,6 @@ from __future__ import annotations
 import gc
 import sys
 from contextvars import Context, ContextVar
-from itertools import repeat
-from operator import is_not
 from typing import TYPE_CHECKING, Any, Final
 
 from trio.lowlevel import cancel_shielded_checkpoint
@@ -26,10 +24,12 @@ if TYPE_CHECKING:
 
     from clusterkit.runtime.process.loop import Loop
 
+    Settings = tuple[tuple[ContextVar[Any], object], ...]
+
 KEPT: Final[set[ContextVar[Any]]] = set()
 """The variables that an actor keeps although a handler has set them; see `django_caches`."""
 
-_UNSET: Final = repeat(object())
+_UNSET: Final = object()
 
 
 def _shows_changes() -> bool:
@@ -56,23 +56,32 @@ references_to: Final[Callable[[Context], int]] = getattr(
 def note_variables(loop: Loop, task: Task) -> None:
     """Take the variables of an actor's task as those with which each message begins."""
     loop.variables, loop.mapping = task.context.copy(), parts_of(task.context)[-1]
+    loop.settings = (*task.context.items(),)
 
 
 def end_variables(loop: Loop, task: Task) -> bool:
-    """Undo the changes since `note_variables`; return whether the task has a new context."""
+    """Undo the changes since `note_variables`; return whether the task has a new context.
+
+    Each durable turn sets a variable and clears it, so it must be quick to find no change.
+    """
     before, now = loop.variables, task.context
     is_changed = False
-    if before is not None:
-        for variable in KEPT.intersection(now) if KEPT else ():
-            before.run(variable.set, now[variable])
-        values = map(now.get, before, _UNSET)
-        is_changed = len(before) != len(now) or any(
-            map(is_not, values, before.values())
-        )
-        if is_changed:
+    if before is not None and _differs(now, loop.settings):
+        if kept := KEPT and KEPT.intersection(now):
+            for variable in kept:
+                before.run(variable.set, now[variable])
+            loop.settings = (*before.items(),)
+        if is_changed := not kept or _differs(now, loop.settings):
             task.context = before.copy()
     loop.mapping = parts_of(task.context)[-1]
     return is_changed
+
+
+def _differs(context: Context, settings: Settings) -> bool:
+    for variable, value in settings:
+        if context.get(variable, _UNSET) is not value:
+            return True
+    return len(context) != len(settings)
 
 
 async def enter_context(task: Task) -> None:
