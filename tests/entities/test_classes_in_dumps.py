@@ -170,6 +170,11 @@ VALUES = {
     "declared": Declared(Point(2), Colour.RED), "registered": Registered(Level.LOW),
     "shape": Shape(at=Point(3)), "library": [Counter("ab"), deque([1])],
 }
+CONVERT = {
+    "tuple": Point._make, "tags": lambda _: Tags(),
+    "shape": lambda shape: Shape(at=Point(*shape["at"])),
+    "library": lambda items: [Counter(items[0]), deque(items[1])],
+}
 Value = Point | Level | Tags | Declared | Registered | Model | Shape | OnlyInDump
 
 class Keeper(Entity, kind="keeper"):
@@ -177,7 +182,7 @@ class Keeper(Entity, kind="keeper"):
     def dump(self) -> Value:
         return self.value
     def load(self, value: Value) -> None:
-        self.value = value
+        self.value = CONVERT.get(self.key, lambda same: same)(value)
     @call
     async def fill(self, sample: Declared | Model | None = None) -> None:
         self.value = VALUES[self.key]
@@ -215,8 +220,14 @@ def run(tmp_path):
     return run
 
 
-def test_annotations_change_no_row_and_no_message(previous_release, run):
-    assert run(OURS, "fill", "new.db") == run(previous_release, "fill", "old.db")
+def test_annotations_change_no_message_and_the_previous_release_loads_the_rows(
+    previous_release, run
+):
+    """The rows differ, since they now name a `Counter` and keep a field with `init=False`."""
+    new, old = run(OURS, "fill", "new.db"), run(previous_release, "fill", "old.db")
+    assert new[:-1] == old[:-1]
+    new, old = (run(previous_release, "show", db) for db in ("new.db", "old.db"))
+    assert new[:-1] == old[:-1]
 
 
 def test_the_previous_release_skips_a_class_in_a_private_field(previous_release, run):

@@ -62,6 +62,8 @@ def test_a_nested_loop_works_or_gets_the_remedy(package, front, sqlite_url):
 IN_BOTH = {
     "BaseDatabaseWrapper.ensure_connection",
     "BaseDatabaseWrapper._prepare_cursor",
+    "CacheHandler.create_connection",
+    "ConnectionHandler.create_connection",
     "trio._threads.start_thread_soon",
 }
 PATCHES = {

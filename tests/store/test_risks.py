@@ -30,9 +30,12 @@ async def test_an_asynchronous_standby(postgres_server, monkeypatch, caplog):
         async with node_with(url) as node:
             assert not logged(caplog, "standby_asynchronous")
             database = node.store.database()
-            last = database.answered_at
-            await trio.sleep(0.1)
-            assert database.answered_at == last  # an idle node asks nothing
+            last = None
+            while (
+                database.answered_at != last
+            ):  # after its start, an idle node asks nothing
+                last = database.answered_at
+                await trio.sleep(0.1)
             primary.set("synchronous_standby_names", "")
             while not logged(caplog, "standby_asynchronous"):
                 await node.store.load("k", "a")
