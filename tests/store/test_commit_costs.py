@@ -56,6 +56,7 @@ GIVEN = {
     "posted": lambda _: ("k", "k", "s", b""),
     "postponed": lambda n: (FAILED + n, FAILED + n, 9, 2, "e"),
     "postponed_new": lambda n: (0, -n, 9, 1, "e"),
+    "reminder_changed": lambda n: (str(n), 1),
     "reminded": lambda n: ("k", "k", str(n), 1, 0, 0, 1),
     "steps_deleted": lambda n: (str(n), f"{n}!"),
     "taken": lambda n: (0, -n),

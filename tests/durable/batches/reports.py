@@ -121,7 +121,8 @@ async def cancelled_steps_use_no_rate(s):
     first = asyncio.create_task(limited(s, "first", DAY))
     await s.run.step("held", s.service.reach, 1)
     with suppress(TimeoutError):
-        await asyncio.wait_for(asyncio.gather(*(limited(s, n) for n in range(5))), 0.3)
+        async with s.run.timeout("patience", 0.3):
+            await asyncio.gather(*(limited(s, n) for n in range(5)))
     first.cancel()
     return await limited(s, "last")
 
@@ -217,7 +218,7 @@ async def replaced_in_its_backoff(s):
         raise RetryAfter(DAY)
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(0.5):
+        async with s.run.timeout("patience", 0.5):
             await s.run.step("old", old, limit=s.one)
     return await limited(s, "new")
 
@@ -307,7 +308,8 @@ async def failed_child_in_a_task_group(s):
 async def shielded_child(s):
     child = asyncio.create_task(s.child(0, limited, 1, 1))
     try:
-        return await asyncio.wait_for(asyncio.shield(child), 0.1)
+        async with s.run.timeout("patience", 0.1):
+            return await asyncio.shield(child)
     except TimeoutError:
         await s.run.step("warn", s.service.echo, "late")
         return await child

@@ -141,6 +141,7 @@ def test_the_model_notices_a_missing_rule(name, monkeypatch, caplog):
         judge(results, caplog)
 
 
+@pytest.mark.usefixtures("loop_timers")
 @pytest.mark.parametrize(("loop", "run_in"), [("asyncio", "loop"), ("trio", "thread")])
 def test_it_has_them_on_a_real_node_under_uvloop(loop, run_in, tmp_path):
     def has_lines(least):

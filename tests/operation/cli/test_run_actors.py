@@ -161,7 +161,8 @@ def test_the_error_for_a_port_in_use_names_the_option():
     )
 
 
-def test_the_error_for_a_foreign_address_names_the_option(process):
+def test_the_error_for_a_foreign_address_names_the_option(process, monkeypatch):
+    monkeypatch.setenv("CLUSTERKIT_COOKIE", "long enough for a network")
     with process("run", "foo", "-p", "0", "--host", "192.0.2.1") as foo:
         ran = foo.wait()
     assert ran.status == 1
