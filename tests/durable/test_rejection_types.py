@@ -130,12 +130,14 @@ def arrived(code, details, *beside):
 
 
 @pytest.mark.parametrize("has_code", [False, True], ids=["name", "code"])
-def test_of_two_namesakes_only_the_raised_class_catches(has_code):
+def test_of_two_namesakes_the_raised_class_catches_and_so_does_its_code(has_code):
     name = f"rejection_{uuid4().hex}"  # the classes of an earlier run stay known
     body = {"code": name} if has_code else {}
     first, second = (type(name, (Rejected,), {"__module__": n, **body}) for n in "ab")
-    for cls in first, second:
-        assert type(arrived(*form_of(cls()))) is cls
+    assert type(arrived(*form_of(first()))) is first
+    assert isinstance(error := arrived(*form_of(second())), second)
+    assert isinstance(error, first) == has_code
+    assert isinstance(arrived(*form_of(error)), second)  # a handler passes it on
     code, details, attributes = form_of(second())
     for origin in None, f"moved:{name}", "a:Renamed", 7:  # 0.11.0 sends none
         assert type(arrived(code, details, attributes | {ORIGIN: origin})) is first
