@@ -31,11 +31,11 @@ async def test_an_asynchronous_standby(postgres_server, monkeypatch, caplog):
             assert not logged(caplog, "standby_asynchronous")
             database = node.store.database()
             last = None
-            while (
-                database.answered_at != last
-            ):  # after its start, an idle node asks nothing
+            while database.answered_at != last:  # the start causes one more check
                 last = database.answered_at
                 await trio.sleep(0.1)
+            await trio.sleep(0.1)
+            assert database.answered_at == last  # an idle node asks nothing
             primary.set("synchronous_standby_names", "")
             while not logged(caplog, "standby_asynchronous"):
                 await node.store.load("k", "a")
