@@ -101,7 +101,7 @@ def read_members(table: Any) -> MemberSnapshot:
         )
         durable = _durable_hosts(table[5])
         ring = HashRing.of(nodes, rfactor, pfactor)
-        is_removed = True in table[6:7]
+        is_removed = table[6] is True
         return MemberSnapshot(str(name), ring, states, hosts, durable, is_removed)
     except (ValueError, TypeError, LookupError) as error:
         raise ProtocolError(f"the list of members is not valid: {error}") from error

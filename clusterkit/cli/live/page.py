@@ -156,7 +156,7 @@ def actors_page(
             "TYPE": actor["type"],
             "STATE": actor["state"],
             "MSG/S": NOTHING,
-            "RUNNING": _running(actor.get("handler_age")),
+            "RUNNING": _running(actor["handler_age"]),
         }
         cells |= {header: cell_amount(number) for header, number in numbers.items()}
         rows.append(LiveRow(cells, numbers, actor["state"] != "running"))

@@ -62,8 +62,8 @@ class Tails:
         if role != "plain":
             if follows and role != "stop":
                 self._refuse(name, f"is a {role} that follows a final step")
-            # A replay passes the stops before the final step. But release 0.11.0 leaves the
-            # note `runs_on` behind, so a stored stop after that step must end the tail.
+            # A replay passes the stops before the final step. But rows of 0.11.0 may still have
+            # the note `runs_on`, so a stored stop after that step must end the tail.
             if self._protected is None and (self._final in record.tails or not is_past):
                 await self._commit_end()
         elif follows and not is_past:

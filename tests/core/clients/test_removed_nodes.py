@@ -9,7 +9,6 @@ import trio
 
 from clusterkit import Entity, call, cast, create_cluster
 from clusterkit.errors import NodeDown
-from clusterkit.node.client_server import ClientServer
 from clusterkit.testing import simulated
 from tests.core.clients.counters import Counter, client_of
 from tests.durable.hosts import COOKIE, environment
@@ -123,18 +122,6 @@ async def test_clients_use_nodes_that_have_removed_each_other(sim):
         nursery.start_soon(b.gossip.remove, "a")
     await trio.sleep(3)
     async with client_of(sim, "ab") as client:
-        assert (await visit(client))[1] == 1
-
-
-@Promise("neighbouring-releases-cooperate")
-@once
-async def test_a_client_reads_a_list_of_members_with_six_items(sim, monkeypatch):
-    """The previous release does not say whether a node was removed."""
-    members = ClientServer._members
-    monkeypatch.setattr(ClientServer, "_members", lambda self: members(self)[:6])
-    await form(sim, "ab", entities=[Visits])
-    async with client_of(sim, "a") as client:
-        assert client.ring.number_nodes() == 2
         assert (await visit(client))[1] == 1
 
 

@@ -1,8 +1,6 @@
 """Reports count the handlers that still run, and name the busiest entities."""
 
 import asyncio  # noqa: TID251 - actors of both kinds
-import json
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -14,8 +12,6 @@ from clusterkit.cli.output.render import _actors
 from clusterkit.cli.output.tables import Style
 from clusterkit.node.commands.rows import actor_rows
 from clusterkit.node.overview.overview import overview_of
-from clusterkit.node.overview.serialization import from_plain
-from clusterkit.node.overview.snapshot import NodeReport
 from clusterkit.testing.sim import simulate
 from tests.fronts.web.dashboard.pages import top
 from tests.sim.rings import form
@@ -135,9 +131,3 @@ def test_the_busiest_entities_are_named(base):
         await sim.crash("a")
 
     simulate(main)
-
-
-def test_a_report_of_the_previous_release_keeps_its_estimate():
-    plain = json.loads(Path(__file__).with_name("report_0_11_0.json").read_text())
-    [worker] = from_plain(NodeReport, plain).actors
-    assert (worker.busy, worker.handler_age) == (pytest.approx(0.5), None)

@@ -57,8 +57,8 @@ async function post(path, body) {
 }
 
 async function actOnNode({ action, node, actor }) {
-  const { result = "done" } = await post("ui/action", { action, node, actor });
-  return result;
+  await post("ui/action", { action, node, actor });
+  return "done";
 }
 
 async function changeLimit({ action, limit, limitKey }) {

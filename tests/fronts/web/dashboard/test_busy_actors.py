@@ -128,8 +128,8 @@ def test_both_releases_show_and_restart_each_others_actors(page, previous_releas
             try:
                 page.goto(f"{url}/ui")
                 unlock(page)
-                assert "loses its waiting casts" in restart(page, "old")
-                expect(page.locator("#done")).to_contain_text(": asked; ")
+                assert "gets the waiting casts" in restart(page, "old")
+                expect(page.locator("#done")).to_have_text("Restart w on old: done")
                 call(node.cast, "w", "work", 600)
                 old.communicate(b"\n", timeout=60)
             finally:

@@ -1,4 +1,4 @@
-"""The column *Busy*, whose estimate exceeds 1 where handlers overlap."""
+"""The column *Busy*, whose share exceeds 1 where handlers overlap."""
 
 from types import SimpleNamespace
 
@@ -9,16 +9,15 @@ from clusterkit.web.dashboard.renderer import compiled_templates
 
 
 @pytest.mark.parametrize(
-    ("rate", "entities", "shown"),
+    ("share", "entities", "shown"),
     [(0.5, 40, "50.0%"), (28.79, 40, "28.8 at once"), (28.79, None, "100.0%")],
 )
-def test_no_share_is_above_the_whole(rate, entities, shown):
+def test_no_share_is_above_the_whole(share, entities, shown):
     row = ActorRow(
         name="x",
         type="X",
         state="running",
-        rate=rate,
-        handler_time=1,
+        time_share=share,
         entities=entities,
     )
     html = (

@@ -125,6 +125,7 @@ def test_actors_show_their_statistics():
         "handled": 22,
         "dropped": 4,
         "restarts": 3,
+        "handler_age": None,
     }
     heading, line = shown(View.ACTORS, [actor]).splitlines()
     assert columns(heading)[-3:] == ["HANDLED", "DROPPED", "RESTARTS"]
