@@ -139,7 +139,7 @@ def test_of_two_namesakes_the_raised_class_catches_and_so_does_its_code(has_code
     assert isinstance(error, first) == has_code
     assert isinstance(arrived(*form_of(error)), second)  # a handler passes it on
     code, details, attributes = form_of(second())
-    for origin in None, f"moved:{name}", "a:Renamed", 7:  # 0.11.0 sends none
+    for origin in None, f"moved:{name}", "a:Renamed", 7:  # 0.11.0 has stored none
         assert type(arrived(code, details, attributes | {ORIGIN: origin})) is first
 
 

@@ -223,15 +223,13 @@ def run(tmp_path):
 def test_annotations_change_no_message_and_the_previous_release_loads_the_rows(
     previous_release, run
 ):
-    """The rows differ, since they now name a `Counter` and keep a field with `init=False`."""
     new, old = run(OURS, "fill", "new.db"), run(previous_release, "fill", "old.db")
     assert new[:-1] == old[:-1]
     new, old = (run(previous_release, "show", db) for db in ("new.db", "old.db"))
     assert new[:-1] == old[:-1]
 
 
-def test_the_previous_release_skips_a_class_in_a_private_field(previous_release, run):
-    """It has left such a field out, so the row differs, but it loads alike."""
+def test_the_previous_release_loads_a_class_in_a_private_field(previous_release, run):
     run(OURS, "fill", "new.db", caches=True)
     run(previous_release, "fill", "old.db", caches=True)
     new, old = (

@@ -8,7 +8,6 @@ import trio
 from clusterkit import TaskRun, call, task
 from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.entities import hibernation
-from clusterkit.entities.handover.actor import HandoverActor
 from clusterkit.entities.saving.thaw import LONGEST_PAUSE, LONGEST_WAIT
 from clusterkit.errors import ClusterError
 from clusterkit.testing import simulated
@@ -164,14 +163,3 @@ async def test_the_question_of_a_thawed_host_is_checked(sim):
     assert await a.call(other, "absence", 0, 0) == [False, True]
     with pytest.raises(ClusterError, match="whole numbers"):
         await a.call(other, "absence", "0", None)
-
-
-@once
-async def test_a_host_of_an_earlier_release_is_not_waited_for(sim, monkeypatch):
-    handlers = dict(HandoverActor._clusterkit_handlers)
-    del handlers["absence"]
-    monkeypatch.setattr(HandoverActor, "_clusterkit_handlers", handlers)
-    a, _, c, key = await start(sim, 8)
-    await freeze_and_thaw(sim, a, key)
-    await trio.sleep(0.5)
-    await cart(c, key).within(0.1).call(Cart.get)

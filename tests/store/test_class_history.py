@@ -353,7 +353,14 @@ except errors.StoreError as error:
 """
 
 
-def test_it_works_beside_the_previous_release(previous_release, store_url, tmp_path):
+USE = "node.entity(Meter, 'ann').within(30).call(Meter.use, Plan.PRO, Wallet(1))"
+TABLE = "node.store.table('t')"
+
+
+@pytest.fixture
+def start(store_url, tmp_path):
+    """A function that runs `PROGRAM` on a release, and returns the process and its first line."""
+
     def start(package, *words):
         process = subprocess.Popen(
             [sys.executable, tmp_path / "program.py", store_url, *words],
@@ -364,24 +371,41 @@ def test_it_works_beside_the_previous_release(previous_release, store_url, tmp_p
         )
         return stack.enter_context(process), process.stdout.readline()
 
-    def ask(process, code):
-        print(code, file=process.stdin, flush=True)
-        return process.stdout.readline().strip()
-
     (tmp_path / "program.py").write_text(PROGRAM)
-    use = "node.entity(Meter, 'ann').within(30).call(Meter.use, Plan.PRO, Wallet(1))"
-    table = "node.store.table('t')"
     with ExitStack() as stack:
-        old, _ = start(previous_release, "note")
-        assert ask(old, use) == "['pro']"
-        ask(old, f"{table}.set('ann', Wallet(1, 500))")
-        assert "plain values for __main__.Plan" in start(TOP, "gift")[1]
-        new, first_line = start(TOP, "gift", "plain")
-        assert first_line == "ready\n"
-        assert ask(new, f"{table}.get('ann').id") == "1"
-        assert ask(new, use) == "['pro', 'pro']"
-        ask(new, f"{table}.set('bob', Wallet(2))")
-        assert ask(old, f"{table}.get('bob').id") == "2"
-        # A host of that release still reads and writes the kind's history.
-        rollback, _ = start(previous_release, "note")
-        assert ask(rollback, use) == "['pro', 'pro', 'pro']"
+        yield start
+
+
+def ask(process, code):
+    print(code, file=process.stdin, flush=True)
+    return process.stdout.readline().strip()
+
+
+def test_it_works_beside_the_previous_release(previous_release, start):
+    new, _ = start(TOP, "note")
+    assert ask(new, USE) == "['Plan.PRO']"
+    ask(new, f"{TABLE}.set('ann', Wallet(1, 500))")
+    # Without the entry `=members`, that release would refuse the store for its enum.
+    old, first_line = start(previous_release, "note")
+    assert first_line == "ready\n"
+    assert ask(old, f"{TABLE}.get('ann').note") == "500"
+    new.communicate()
+    assert ask(old, USE) == "['Plan.PRO', 'Plan.PRO']"
+    ask(old, f"{TABLE}.set('bob', Wallet(2, 700))")
+    new, first_line = start(TOP, "note")
+    assert first_line == "ready\n"
+    assert ask(new, f"{TABLE}.get('bob').note") == "700"
+
+
+def test_a_store_without_it_opens_once_its_enums_are_plain(
+    release_without_members, start
+):
+    old, _ = start(release_without_members, "note")
+    assert ask(old, USE) == "['pro']"
+    ask(old, f"{TABLE}.set('ann', Wallet(1, 500))")
+    old.communicate()
+    assert "plain values for __main__.Plan" in start(TOP, "gift")[1]
+    new, first_line = start(TOP, "gift", "plain")
+    assert first_line == "ready\n"
+    assert ask(new, f"{TABLE}.get('ann').id") == "1"
+    assert ask(new, USE) == "['pro', 'pro']"

@@ -1,4 +1,4 @@
-"""A program with enums that runs on this release and on 0.11.0.
+"""A program with enums that runs on this release and on earlier ones.
 
 Each run notes, at its beginning and at its end, whether it has members or plain values. Each step and undo adds a
 line to `EFFECTS`, or to the file `effects` in a process of its own.
@@ -73,7 +73,7 @@ class Subscriber(DurableEntity[SubscriberNotes], kind="subscriber"):
         try:
             await run.step("pay", self.pay)
         except Unpaid as error:
-            # A rejection has a member if a new host has stored it, in any run.
+            # A rejection has a member in any run, unless 0.11.0 has stored it.
             form = form_of(tier, order.tier, error.tier if child is None else tier)
         assert await run.update("untyped", lambda: tier) == "gold"
         await run.update("begin", self.note, f"{name} begins", lambda: form)

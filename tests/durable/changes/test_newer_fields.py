@@ -140,7 +140,7 @@ async def test_a_running_host_learns_of_a_field_with_the_first_state_that_has_it
 
 
 @once
-async def test_the_history_of_the_previous_release_gives_the_first_set(sim):
+async def test_a_kept_history_without_sets_gives_the_first_set(sim):
     entries = json.loads((HERE / "history_format1.json").read_text())
     await deploy(sim, Old, values={})
     update_history("cart", lambda _: entries, sim.store(STORE))
@@ -159,8 +159,8 @@ async def test_a_rollback_after_a_host_of_the_previous_release_has_written_the_h
     shutil.copy(HERE / "carts.py", tmp_path)
     keys = [*map(str, range(40))]
     with Hosts(tmp_path, postgres_url) as hosts:
-        await hosts.start("one", "cart=carts:New")
         await hosts.start("two", "cart=carts:Old", package=previous_release)
+        await hosts.start("one", "cart=carts:New")
         async with hosts.client() as client:
             await until_hosted_by(client, "cart", keys, ["one", "two"])
             key = next(k for k in keys if client.owner(k, kind="cart").id == "one")

@@ -1,4 +1,4 @@
-"""A host with old classes passes posts on, beside a host of 0.11.0 with the new ones."""
+"""A host with old classes passes posts on, beside a previous release with the new ones."""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Enums in an upgrade from 0.11.0 and in its rollback, with two real hosts on PostgreSQL."""
+"""Enums in an upgrade and in its rollback, with two real hosts on PostgreSQL."""
 
 import re
 import shutil
@@ -86,12 +86,7 @@ async def test_a_run_keeps_its_values_and_its_keys(
             await site.replace("two", ROOT)
             forms = await site.advance(2, 6)
 
-    # A run has members if both the host that has stored it and its current host are new.
-    plain = dict.fromkeys(forms["one"], "text")
-    assert forms == {
-        "one": plain | {"child begins": "member", "child ends": "member"},
-        "two": plain | {"first begins": "member", "queued ends": "member"},
-    }
+    assert [[*notes.values()] for notes in forms.values()] == [["member"] * 6] * 2
     assert sorted((tmp_path / "effects").read_text().splitlines()) == sorted(
         f"{KEYS[number]}: {effect} gold"
         for number in site.numbers.values()

@@ -4,17 +4,16 @@ import pytest
 import trio
 
 from clusterkit import create_cluster
+from clusterkit.node.messaging import runtime_of
+from clusterkit.sagas import repairs
 from tests.durable.hosts import COOKIE, Hosts
 from tests.operation.cli.listings import stored_tasks
 
 APP = """
-import inspect
 from clusterkit import DurableEntity, call, saga
 
-OPTION = {{"reentrant": {}}} if "reentrant" in inspect.signature(saga).parameters else {{}}
-
 class Account(DurableEntity[int], kind="account"):
-    @saga(public=True, queue=True, **OPTION)
+    @saga(public=True, queue=True, reentrant={})
     async def pay(self, run, payee: str) -> None:
         if payee:
             await run.update("debit", self.add, 1)
@@ -41,8 +40,8 @@ def have_ended(tasks):
     return not tasks
 
 
-def is_held_or_over(tasks):
-    return not tasks or any(task["state"] == "held" for task in tasks)
+def held_among(tasks):
+    return [task for task in tasks if task["state"] == "held"]
 
 
 def steps_are(name, count):
@@ -61,20 +60,30 @@ async def keys_by_host(node, cls):
             return keys
 
 
-async def close_cycle(node, cls, older, younger, *, is_found_by_older):
-    """Let two accounts pay each other. The host whose queue gets the last child searches."""
+async def close_cycle(node, cls, older, younger):
+    """Let two accounts pay each other.
+
+    The younger one's host gets the last child, finds the cycle, and tells the older one's.
+    """
     payers = [node.entity(cls, key).within(60) for key in (older, younger)]
     for n, payee in enumerate((younger, older)):
         await payers[n].post(cls.pay, payee)
         await until_tasks(node, steps_are("approved", n + 1))
-    first, last = payers if is_found_by_older else payers[::-1]
-    await first.call(cls.add, 1)
+    await payers[1].call(cls.add, 1)
     await until_tasks(node, lambda tasks: len(tasks) == 3)
-    await last.call(cls.add, 1)
+    await payers[0].call(cls.add, 1)
+
+
+async def retry_held_run(node, key):
+    await until_tasks(node, held_among)
+    [held] = held_among(await stored_tasks(node))
+    assert await repairs.request(
+        runtime_of(node), f"account/{key}", "retry", held["id"], 60
+    )
 
 
 @pytest.mark.parametrize("reentrant", [False, True])
-async def test_a_host_of_the_previous_release_lets_children_pass_and_ends_our_holds(
+async def test_each_release_resolves_the_cycle_that_the_other_has_found(
     tmp_path, postgres_url, previous_release, reentrant
 ):
     source = APP.format(reentrant)
@@ -89,13 +98,8 @@ async def test_a_host_of_the_previous_release_lets_children_pass_and_ends_our_ho
         ) as node:
             keys = await keys_by_host(node, cls)
             old, new = keys["old"], keys["new"]
-            await close_cycle(node, cls, old[0], new[0], is_found_by_older=False)
-            await until_tasks(node, have_ended)
-
-            await close_cycle(node, cls, new[1], old[1], is_found_by_older=True)
-            # On a slow machine the old host may find the cycle first, and end it.
-            await until_tasks(node, have_ended if reentrant else is_held_or_over)
-        # After a rollback, the held run goes on.
-        async with create_cluster("tool", store=postgres_url, **options) as node:
-            await node.entity(cls, new[1]).within(60).call(cls.where)
-            await until_tasks(node, have_ended)
+            for older, younger in (old[0], new[0]), (new[1], old[1]):
+                await close_cycle(node, cls, older, younger)
+                if not reentrant:
+                    await retry_held_run(node, older)
+                await until_tasks(node, have_ended)

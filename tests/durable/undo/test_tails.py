@@ -307,7 +307,7 @@ async def test_a_cancel_waits_for_the_steps_in_and_after_a_new_timeout(
 
 
 async def restart_with(trip, **notes):
-    """Change the notes of `ship` to those that release 0.11.0 would leave."""
+    """Change the notes of `ship` to those that release 0.11.0 has left."""
     await trip.sim.crash("a")
     [(row, data)] = trip.rows("select id, data from ck_answer where id like '%ship'")
     changed = parse_step(data).noted(**notes).encode()

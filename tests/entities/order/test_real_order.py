@@ -109,9 +109,8 @@ async def test_each_front_keeps_its_order_through_a_rolling_restart(tmp_path):
 
 
 @Promise("neighbouring-releases-cooperate")
-async def test_no_cast_is_lost_beside_a_host_that_refuses_the_question(
+async def test_the_order_holds_beside_a_host_of_the_previous_release(
     tmp_path, previous_release
 ):
     sent, trails = await restart_under_load(tmp_path, previous_release)
-    for trail in trails:
-        assert {name: sorted(numbers) for name, numbers in trail.items()} == sent
+    assert trails == [sent] * len(KEYS)

@@ -176,7 +176,7 @@ async def test_the_mark_goes_with_the_entity(sim, base, by):
     assert plans.bills == [plans.end] * 2
 
 
-async def test_the_previous_release_ignores_a_mark_and_deletes_it(
+async def test_the_previous_release_heeds_a_mark_and_deletes_it(
     tmp_path, store_url, previous_release
 ):
     shutil.copy(Path(__file__).with_name("trials.py"), tmp_path)
@@ -201,8 +201,8 @@ async def test_the_previous_release_ignores_a_mark_and_deletes_it(
 
     with Hosts(tmp_path, store_url) as hosts:
         assert await deploy(ROOT) == {1}
-        assert await deploy(previous_release) == {2}  # it fires at each start
-        assert await deploy(ROOT) == {2}
+        assert await deploy(previous_release) == {1}
+        assert await deploy(ROOT) == {1}
         await deploy(previous_release, deletes=True)
     async with node_with(store_url) as node:
         assert not await node.store.database().read("select * from ck_reminder")

@@ -190,7 +190,7 @@ async def test_a_handler_that_lags_slows_its_sender(monkeypatch):
         released.set()
 
 
-@pytest.mark.parametrize("why", ["slow handler", "client", "older release"])
+@pytest.mark.parametrize("why", ["slow handler", "client"])
 @on_asyncio
 async def test_a_member_that_may_lag_slows_its_sender(why, monkeypatch):
     monkeypatch.setattr(subscriptions, "MAX_LAG", 8)
@@ -218,12 +218,9 @@ async def test_a_member_that_may_lag_slows_its_sender(why, monkeypatch):
         await node.meet(peer.address)
         while not await node.channels.members("news"):
             await asyncio.sleep(0.001)
-        with monkeypatch.context() as patch:
-            if why == "older release":  # it never says that it keeps up
-                patch.setattr(subscriptions, "MAX_LAG", 0)
-            tasks = counted(monkeypatch, RunAsync, "begin")
-            await tasks_for(MAX_AHEAD + 40)
-            assert await tasks_for(20) == 20
+        tasks = counted(monkeypatch, RunAsync, "begin")
+        await tasks_for(MAX_AHEAD + 40)
+        assert await tasks_for(20) == 20
         released.set()
         await until(lambda: len(got) == MAX_AHEAD + 60)
         async with asyncio.timeout(30):

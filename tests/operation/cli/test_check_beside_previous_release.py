@@ -1,4 +1,4 @@
-"""`entity check` finds no change in a class whose annotations only this release sees through."""
+"""`entity check` finds no change in a class that this release and the previous one describe."""
 
 import json
 
@@ -65,7 +65,7 @@ async def test_both_releases_describe_each_form_alike(tmp_path, previous_release
     ]
     for old, new in zip(theirs, ours, strict=True):
         assert differences(old, new) == differences(new, old) == []
-        assert old | {"known": None} == {key: new[key] for key in old} | {"known": None}
+        assert old["deep"] | {"known": None} == new["deep"] | {"known": None}
 
 
 async def test_a_live_host_of_the_other_release(tmp_path, previous_release):
