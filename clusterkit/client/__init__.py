@@ -4,6 +4,6 @@ A client has no listener, no actors and no place in the ring. It keeps a connect
 node, from which it learns the members, events and messages of channels. Its calls go
 directly to the actor's node.
 
-A client's sessions are never resumed: what it has sent and is not answered fails when the
-connection ends.
+What a client has sent and is not answered fails when the connection ends, unless the removal of
+a cookie has ended it (`net/removed_cookies.py`).
 """

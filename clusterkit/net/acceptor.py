@@ -190,7 +190,12 @@ class Acceptor:
         link = self._kernel.peers.get(hello.name)
         if link is not None and proof.yours == link.conversations.outgoing.id != 0:
             return True
-        return self._throttle.allows(host)
+        return self._resumed(hello, proof) is not None or self._throttle.allows(host)
+
+    def _resumed(self, hello: Hello, proof: Proof) -> ClientPeer | None:
+        """Return the client whose conversations a dialer resumes, if there is one."""
+        clients = self._kernel.clients if hello.role == "client" and proof.yours else ()
+        return next((one for one in clients if one.is_resumed_by(hello, proof)), None)
 
     def _count_wrong_proof(self, reason: str, name: str, host: str, hint: str) -> str:
         """Count and log a proof that was wrong or not checked.
@@ -220,11 +225,18 @@ class Acceptor:
             return await self._refuse(stream, listener, proved, objection)
         hello = proved.hello
         self.latest_clients.append((hello.name, hello.incarnation))
-        client = ClientPeer(hello.name, self._kernel)
+        client = self._resumed(hello, proved.proof) or ClientPeer(
+            hello.name, self._kernel
+        )
+        client.cut_off("replaced")  # so what it has received is final
         resume, _ = client.conversations.accept(
             proved.proof, hello.incarnation, self._kernel.fresh_id()
         )
         await send_all(stream, self._welcome(listener, resume))
+        is_taken = client.connection is not None and client.connection.ended is None
+        if is_taken or client.gone or listener.cookie not in self._kernel.cookies:
+            return False  # that has happened while the Welcome was being written
+        client.cookie = listener.cookie
         client.set_message_limit(proved.proof.max_message)
         client.attach(stream, self._session(listener, client, proved.proof.pause))
         return True
@@ -288,6 +300,7 @@ class Acceptor:
         )
         link.report_failed(failed)
         link.given_up = None
+        link.cookie = listener.cookie
         link.ring = proof.ring
         link.set_message_limit(proof.max_message)
         link.address = Address(proof.host, proof.port)

@@ -67,7 +67,6 @@ class ServingNode(Peer):
     Attributes:
         client: As given.
         ring: The name of the node's ring, "" without one.
-        cookie: The cookie that the node has accepted.
         lost: Why the connection has ended, None before that.
         ended: An event that is set when the connection has ended.
     """
@@ -76,7 +75,6 @@ class ServingNode(Peer):
         super().__init__(name, config)
         self.client = client
         self.ring = ""
-        self.cookie = b""
         self.lost: str | None = None
         self.ended = trio.Event()
 

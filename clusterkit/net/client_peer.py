@@ -1,8 +1,8 @@
 """Connected tools: `ClientPeer` is this node's end of a client connection.
 
-A client such as `cluster-cli` has no listener, and no other node knows its name. Its
-session is never resumed: when the connection ends, its calls are cancelled. Several
-clients may have the same name.
+A client such as `cluster-cli` has no listener, and no other node knows its name. When
+the connection ends, its calls are cancelled, unless it resumes after the removal of a cookie
+(`removed_cookies.py`). Several clients may have the same name.
 """
 
 from __future__ import annotations
@@ -13,13 +13,16 @@ import trio
 
 from clusterkit.net.connection import Connection
 from clusterkit.net.peer import Peer
-from clusterkit.wire.messages import REFUSED
+from clusterkit.stalls import AwakeTimeout
+from clusterkit.wire.frame import pack
+from clusterkit.wire.messages import CHOKE, REFUSED
+from clusterkit.wire.peer_ending import ALL
 from clusterkit.wire.resume import FailedRecords
 
 if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.transport import ByteStream
-    from clusterkit.wire.handshake_messages import Role
+    from clusterkit.wire.handshake_messages import Hello, Proof, Role
     from clusterkit.wire.messages import Record
     from clusterkit.wire.session import Session
 
@@ -37,6 +40,14 @@ class ClientPeer(Peer):
         super().__init__(name, kernel.config, kernel.assembly)
         self._has_reported = False
         self._kernel = kernel
+        self._latest: Connection | None = None
+
+    def is_resumed_by(self, hello: Hello, proof: Proof) -> bool:
+        """Return whether a dialer is this client, and takes up the offer to resume."""
+        ours = self.conversations
+        held = ours.incarnation, ours.incoming, ours.outgoing.id
+        named = hello.incarnation, proof.mine, proof.yours
+        return self.offers_resume and hello.name == self.name and named == held
 
     def attach(self, stream: ByteStream, session: Session) -> None:
         """Start the session.
@@ -45,7 +56,8 @@ class ClientPeer(Peer):
             stream: The connection, after the handshake.
             session: The new session.
         """
-        self.connection = Connection(
+        self.offers_resume = self.resumes = False
+        self.connection = self._latest = Connection(
             stream,
             session,
             self.outbox,
@@ -54,6 +66,13 @@ class ClientPeer(Peer):
         )
         self._kernel.clients[self] = None
         self._kernel.spawn(self._run, self.connection)
+        self.wake_senders()
+
+    async def say_bye(self, _reason: str) -> None:
+        """End the session as a node that restarts does, so the tool holds its casts back."""
+        self.post(pack((CHOKE, ALL)), CHOKE, None)
+        self.wake()
+        await self.drain()
 
     async def drain(self) -> None:
         """Wait until the tool has acknowledged all queued messages, then say Bye."""
@@ -81,6 +100,14 @@ class ClientPeer(Peer):
 
     async def _run(self, connection: Connection) -> None:
         reason = await connection.run()
+        if self._latest is connection and self.offers_resume and reason != "bye":
+            self.connection = None
+            with AwakeTimeout(
+                self._config.dead_after
+            ):  # as for a client that is silent
+                await trio.sleep_forever()
+        if self._latest is not connection:
+            return  # the client has resumed
         self.connection = None
         self.gone = True
         del self._kernel.clients[self]

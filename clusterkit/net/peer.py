@@ -17,7 +17,8 @@ import trio
 from clusterkit.errors import OutboxFull
 from clusterkit.frozen import frozen
 from clusterkit.wire.bulk import MAX_WHOLE
-from clusterkit.wire.messages import ASKS, CALL, CAST, DOWN, REFUSED
+from clusterkit.wire.frame import pack
+from clusterkit.wire.messages import ASKS, CALL, CAST, DOWN, REFUSED, RESUME, UNCHOKE
 from clusterkit.wire.outbox import CONTROL
 from clusterkit.wire.outbox_entry import OutboxEntry
 from clusterkit.wire.peer_ending import ALL, PeerEnding
@@ -185,6 +186,9 @@ class Peer:
         role: `member` or `client`.
         conversations: The conversations in both directions, and the outbox.
         connection: The current connection, None without one.
+        cookie: The cookie with which the latest connection was opened.
+        offers_resume: Whether this end keeps the conversations when that connection breaks.
+        resumes: Whether both ends do. Two members always do.
         gone: Whether the peer was dropped for good. Nothing is sent any more, and there
             may be a new object for the same node.
         choked: Actors at the peer whose mailboxes are full, and their policy: `wait` or
@@ -216,6 +220,7 @@ class Peer:
         "choked",
         "connection",
         "conversations",
+        "cookie",
         "dependents",
         "ending",
         "fast_path_bytes",
@@ -225,10 +230,12 @@ class Peer:
         "max_message",
         "max_waiting",
         "name",
+        "offers_resume",
         "on_exit",
         "open_calls",
         "outbox",
         "progress",
+        "resumes",
         "served_streams",
         "standing",
         "window_excess",
@@ -241,7 +248,8 @@ class Peer:
         self.conversations = Conversations(assembly)
         self.outbox = self.conversations.outbox
         self.connection: Connection | None = None
-        self.gone = False
+        self.cookie = b""
+        self.offers_resume = self.resumes = self.gone = False
         self.choked: dict[str, Policy] = {}
         self.ending: PeerEnding | None = None
         self.on_exit: str | None = None
@@ -297,6 +305,18 @@ class Peer:
         elif waiting <= 1:
             self.wake()
         return ticket
+
+    def offer_resume(self) -> None:
+        """Tell the peer that this end keeps the conversations when the connection breaks."""
+        if not self.offers_resume:
+            self.offers_resume = True
+            self.post(pack((UNCHOKE, RESUME)), UNCHOKE, None)
+            self.wake()
+
+    def accept_resume(self) -> None:
+        """Note the peer's offer, and answer it with an offer of this end."""
+        self.resumes = True
+        self.offer_resume()
 
     def count_standing(self, change: int) -> None:
         """Count a stream or monitor that begins (1) or ends (-1)."""

@@ -1,7 +1,7 @@
 """`node.cookies`: changes the cookies of a node while it runs.
 
 The new cookies come from the application or from the cookie file. Invalid ones change
-nothing, so other nodes can always reach this one. Open sessions are not affected.
+nothing, so other nodes can always reach this one.
 """
 
 from __future__ import annotations
@@ -89,9 +89,8 @@ class Keyring:
 
         Args:
             cookie: One cookie, or several.
-            force: Replace them even if none of the new cookies is valid now. Existing
-                connections stay open. But if one breaks, it comes back only if the
-                other node has one of the new cookies, too.
+            force: Replace them even if none of the new cookies is valid now. The node is
+                then cut off from each process that has none of the new cookies.
 
         Returns:
             Whether the cookies have changed.
@@ -103,7 +102,10 @@ class Keyring:
 
         Guarantees:
             When this method returns, new sessions need one of the new cookies. At each
-            moment there is a valid cookie. Open sessions go on.
+            moment there is a valid cookie. A connection that was opened with a removed
+            cookie ends when none of its calls is open, and at the latest a second after
+            `drain_timeout`. A node or client with a current cookie then reconnects, and
+            its calls, casts and streams go on.
 
         Cancellation:
             Either all cookies have been replaced, or none.

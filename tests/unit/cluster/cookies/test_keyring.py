@@ -41,9 +41,9 @@ async def test_a_node_dials_with_the_first_cookie_and_accepts_all():
 
 
 @virtual
-async def test_open_sessions_survive_a_change_of_cookies():
+async def test_a_session_lasts_while_its_cookie_is_valid():
     async with pair(cookie="old") as (a, b):
-        await b.cookies.replace("new", force=True)
+        await b.cookies.replace(["new", "old"])
         await trio.sleep(10)
         assert await a.ping("b") == "pong"
         assert a.kernel.links()[0].reconnects == 0
