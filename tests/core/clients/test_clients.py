@@ -564,7 +564,8 @@ class Babbler(GenServer):
 
     @stream
     async def members(self, out: Stream):
-        await out.send(["ring", 128, 2, [["a", "a", 7022, 128, "alive"]], {}, {}])
+        rows = [["a", "a", 7022, 128, "alive"]]
+        await out.send(["ring", 128, 2, rows, {}, {}, False])
         await trio.sleep(2)
         await out.send({"not": "a table"})
         await trio.sleep_forever()

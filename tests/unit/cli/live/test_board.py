@@ -13,6 +13,7 @@ HOSTILE = "\x1b]0;x\x07\x9b2J\u202e\n日本語" * 9
 def page(kind="Worker"):
     actors = [
         {"name": f"w{n:02}", "type": kind, "state": "running", "mailbox": n}
+        | {"handler_age": None}
         for n in range(50)
     ]
     return actors_page("foo", actors, {"w07": 5.0})
