@@ -186,8 +186,8 @@ class FeedHost:
         """Log that the method of a feed has raised."""
         cls = type(process.server)
         if (due := self._throttle.due(cls.__name__, feed)) is not None:
-            fields = {"actor": process.name, "feed": feed, "error": describe(error)}
             raised = as_logged(error, cls, feed)
+            fields = {"actor": process.name, "feed": feed, "error": describe(raised)}
             log(logger, logging.ERROR, "snapshot_failed", raised, **fields, **due)
 
     # In the background.

@@ -18,7 +18,7 @@ from opentelemetry.trace import Span, SpanKind, StatusCode
 
 from clusterkit import errors
 from clusterkit.actors.middleware import Middleware
-from clusterkit.actors.secrecy import is_secret
+from clusterkit.actors.secrecy import is_from_secret_start, is_secret
 from clusterkit.config import VERSION
 from clusterkit.errors import ClusterError, Moved, NoSuchActor, NoSuchHandler, Rejected
 from clusterkit.net.kernel import Kernel
@@ -31,7 +31,7 @@ from clusterkit.runtime.middleware.outcome import (
     when_settled,
 )
 from clusterkit.runtime.runtime import Runtime
-from clusterkit.text.tracebacks import MAX_TRACEBACK
+from clusterkit.text.tracebacks import MAX_TRACEBACK, linked_errors
 from clusterkit.tracing import log_records, propagation
 
 if TYPE_CHECKING:
@@ -357,15 +357,5 @@ def _is_secret(message: Message) -> bool:
 
 
 def _may_quote_a_handler(error: BaseException) -> bool:
-    causes: list[BaseException | None] = [error]
-    seen = set()
-    while causes:
-        cause = causes.pop()
-        if isinstance(cause, _QUOTE_A_HANDLER):
-            return True
-        if cause is not None and id(cause) not in seen:
-            seen.add(id(cause))
-            causes += [cause.__cause__, cause.__context__]
-            if isinstance(cause, BaseExceptionGroup):
-                causes += cause.exceptions
-    return False
+    quotes = any(isinstance(each, _QUOTE_A_HANDLER) for each in linked_errors(error))
+    return quotes or is_from_secret_start(error)

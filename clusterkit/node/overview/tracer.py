@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.display.arguments import bare_secrets
 from clusterkit.actors.middleware import Middleware
-from clusterkit.actors.secrecy import is_secret
+from clusterkit.actors.secrecy import is_from_secret_start, is_secret
 from clusterkit.cluster.reserved_names import OWN
 from clusterkit.errors import Rejected
 from clusterkit.node.overview.keepalive import Keepalive
@@ -156,7 +156,7 @@ class _Recorder(Middleware):
             outcome = "rejected" if answered else "failed"
             text = (
                 error_class(error)
-                if arguments is None
+                if arguments is None or is_from_secret_start(error)
                 else redact(self._runtime, describe(error))
             )
         self.kept.append(

@@ -58,7 +58,8 @@ class Around:
             wraps = self.message.type is not None or not isinstance(error, Exception)
             if wraps and not isinstance(error, Rejected) and is_crash(error):
                 log_failure(self._throttle, self.message, error)
-                raise judged(MiddlewareFailed(describe(error)), error) from error
+                shown = as_logged(error, self.message.type, self.message.event)
+                raise judged(MiddlewareFailed(describe(shown)), error) from error
             raise
         self.has_begun = True
         return self.message
@@ -107,7 +108,7 @@ def _finish(step: Generator[Any, None, Any], error: BaseException | None) -> Non
 def log_failure(seldom: LogThrottle, message: Message, error: BaseException) -> None:
     """Log an error of a middleware with its traceback, unless the same was just logged."""
     if (due := seldom.due(type(error).__name__)) is not None:
-        fields = {"actor": message.actor, "error": describe(error), **due}
-        fields["handler"] = message.event
         raised = as_logged(error, message.type, message.event)
+        fields = {"actor": message.actor, "error": describe(raised), **due}
+        fields["handler"] = message.event
         log(logger, logging.ERROR, "middleware_failed", raised, **fields)

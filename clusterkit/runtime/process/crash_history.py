@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from traceback import format_tb
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.actors.secrecy import is_secret
+from clusterkit.actors.secrecy import as_logged
 from clusterkit.errors import ChildGaveUp
 from clusterkit.runtime.faults import describe, text_of
 from clusterkit.runtime.redaction import error_class, redact
@@ -63,7 +63,7 @@ class CrashMemory:
         traceback = redact(loop.runtime, traceback)
         if isinstance(error, ChildGaveUp):  # it quotes the error of the child
             text = traceback = f"ChildGaveUp: {text_of(error).partition(':')[0]}"
-        elif not text or is_secret(type(loop.server), event):
+        elif not text or as_logged(error, type(loop.server), event) is not error:
             text = error_class(error)
             traceback = "".join([*format_tb(error.__traceback__), text])
         if len(traceback) > MAX_TRACEBACK:

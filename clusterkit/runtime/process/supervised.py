@@ -135,19 +135,19 @@ class SupervisedProcess(Process):
         if self.children is None or not _is_failed_start(error):
             return False
         is_call = record[m.KIND] in m.ASKS
+        handler = handler_of(record)
+        raised = as_logged(error, type(self.server), handler)
         if is_call:
-            fault = RemoteFault(type(error).__name__, text_of(error))
+            fault = RemoteFault(type(error).__name__, text_of(raised))
             self.runtime.inbound_calls.fail(origin, record, fault)
             origin.flush()
         level = logging.WARNING if is_call else logging.ERROR  # no caller learns of it
-        handler = handler_of(record)
         fields = {
             "actor": self.name,
-            "error": describe(error),
+            "error": describe(raised),
             "at": raising_line(error),
             "handler": handler,
         }
-        raised = as_logged(error, type(self.server), handler)
         log(logger, level, "child_not_started", raised, **fields)
         return True
 

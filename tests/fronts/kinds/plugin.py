@@ -19,6 +19,7 @@ IN_EVERY_RUN = [
     "fronts/kinds/test_twins.py",
     "core/tasks/test_tasks.py",
     "entities/test_stored_entities.py",
+    "operation/tracing/test_secret_crashes.py",
     "operation/tracing/test_traces.py",
     "unit/actors/test_callers.py",
     "unit/actors/test_plain_handlers.py",
