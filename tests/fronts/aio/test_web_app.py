@@ -133,6 +133,17 @@ async def test_the_live_stream_goes_on_until_its_page_goes(kind, monkeypatch):
             await until(lambda: not http.server.server_state.tasks)
 
 
+@pytest.mark.parametrize(("public", "status"), [(None, 401), (True, 200)])
+@on_asyncio
+async def test_under_uvicorn_only_the_option_makes_the_pages_public(public, status):
+    async with (
+        node_of("loop") as node,
+        under_uvicorn(web.app(node, public=public)) as http,
+    ):
+        answer = await http.get(http.base_url.copy_with(path="/metrics"))
+        assert answer.status_code == status
+
+
 @on_asyncio
 async def test_an_open_page_does_not_keep_uvicorn_from_ending(monkeypatch):
     monkeypatch.setattr(web_application, "RELAYED_STREAM", 0.05)

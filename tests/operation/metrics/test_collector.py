@@ -98,7 +98,7 @@ async def get(application):
 async def test_the_page_measures_a_node_once(own, tmp_path):
     options = {"middleware": [Metrics()] * own, "store": tmp_path / "s.db"}
     async with running("a", actors=WORKER, **options) as a:
-        application, _ = web.app(a), web.app(a)
+        application, _ = web.app(a, public=True), web.app(a, public=True)
         await a.call("worker", "echo")
         await a.store.load("kind", "key")
         assert len(a._runtime.middleware.installed) == 1
@@ -111,13 +111,16 @@ async def test_the_page_measures_a_node_once(own, tmp_path):
 
 async def test_a_cluster_over_http_has_its_members():
     async with web.create_http_cluster("a", "http://127.0.0.1:1", cookie=COOKIE) as a:
-        assert 'members{node="a",state="alive"} 1.0' in (await get(web.app(a))).text
+        assert (
+            'members{node="a",state="alive"} 1.0'
+            in (await get(web.app(a, public=True))).text
+        )
 
 
 async def test_the_page_names_a_missing_package(monkeypatch):
     monkeypatch.setitem(sys.modules, "prometheus_client", None)
     async with running("a") as a:
-        page = await get(web.app(a))
+        page = await get(web.app(a, public=True))
         assert not a._runtime.middleware.is_active
     assert page.status_code == 501
     assert "pip install prometheus-client" in page.text
