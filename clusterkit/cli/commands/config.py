@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from math import isinf
+from os.path import isfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.printer import OK, result_line
-from clusterkit.cli.run.settings import default_state, run_settings
+from clusterkit.cli.run.settings import SUFFIX, default_state, run_settings
 from clusterkit.cluster.cookies.lookup import COOKIE_FILE, COOKIE_VARIABLE
-from clusterkit.names import check_name
+from clusterkit.names import check_name, is_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -29,23 +30,36 @@ def carry_out_config(request: Request, output: Output) -> int:
     Raises:
         ConfigError: There are mistakes in the settings; the text has each with its
             place.
-        UsageError: `check` was given no file.
+        UsageError: `check` was given no file, or either was given two.
     """
     values = dict(request.values)
-    what = values.pop("what", None)
-    if values["action"] == "check":
-        if what is None:
+    is_check = values["action"] == "check"
+    if (what := values.pop("what", None)) is not None:
+        if not (is_check or _is_file(what)):
+            values["name"] = check_name(what, "node id")
+        elif values.setdefault("config", what) != what:
+            raise UsageError("the file was given twice: as a word, and with --config")
+    if is_check:
+        if "config" not in values:
             raise UsageError("missing <path>: config check clusterkit.toml")
         from clusterkit.cli.run.check import check_run
 
-        check_run({**values, "config": what}, output)
+        check_run(values, output)
         output.text(result_line(None) if output.as_json else "ok")
         return OK
-    if what is not None:
-        values["name"] = check_name(what, "node id")
     settings = run_settings(values, output.note)
     output.result(request, list(_rows(settings, values)))
     return OK
+
+
+def _is_file(word: str) -> bool:
+    """Return whether the word after `show` is a file, and not the name of a node.
+
+    A word without a dot is a name even if a file has it, such as the service's script.
+    """
+    if word.lower().endswith(SUFFIX):
+        return True
+    return ("." in word or not is_name(word)) and isfile(word)  # noqa: PTH113 - never raises
 
 
 def _rows(settings: Settings, values: Mapping[str, Any]) -> Iterator[dict[str, Any]]:

@@ -252,7 +252,7 @@ LOCAL: Final = (
             Argument(
                 name="what",
                 kind=WordKind.PATH,
-                help="check: the file. show: the node's name.",
+                help="The file of settings. `show` also takes a node's name, as `run` does.",
                 times="perhaps",
             ),
         ),

@@ -128,6 +128,33 @@ async def test_config_check_needs_a_file(cli):
         assert (ran.status, ran.code) == (2, "config")
 
 
+@pytest.mark.parametrize("file", ["node.toml", "node.conf", "./node"])
+async def test_show_reads_the_file_that_check_reads(show, folder, file):
+    (folder / file).write_text('ring = "shop"\n')
+    assert (await show(file))["ring"][0] == "shop"
+
+
+async def test_a_name_stays_a_name(show, folder):
+    (folder / "shop").write_text("#!/bin/sh")
+    for name in ("shop", "shop.eu"):
+        assert (await show(name))["name"] == (name, "<id>")
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ("config show absent.toml", "absent.toml"),
+        ("config show a.toml --config b.toml", "given twice"),
+        ("config check a.toml --config b.toml", "given twice"),
+        ("run node.toml", "--config node.toml"),
+    ],
+)
+async def test_no_file_is_ignored(cli, line, text):
+    ran = await cli(*line.split())
+    assert ran.status == 2
+    assert text in ran.err
+
+
 async def test_the_error_for_a_missing_name_lists_every_way_to_set_it(cli):
     ran = await cli("run")
     assert (ran.status, ran.code) == (2, "config")
