@@ -13,6 +13,7 @@ import trio
 
 from clusterkit.net.connection import Connection
 from clusterkit.net.peer import Peer
+from clusterkit.net.removed_cookies import REASON
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.wire.frame import pack
 from clusterkit.wire.messages import CHOKE, REFUSED
@@ -38,16 +39,22 @@ class ClientPeer(Peer):
 
     def __init__(self, name: str, kernel: Kernel) -> None:
         super().__init__(name, kernel.config, kernel.assembly)
-        self._has_reported = False
+        self._has_reported = self._is_dismissed = False
         self._kernel = kernel
         self._latest: Connection | None = None
 
+    @property
+    def _may_resume(self) -> bool:
+        # The Choke of `say_bye` would hold in resumed conversations for ever.
+        return self.offers_resume and not self._is_dismissed
+
     def is_resumed_by(self, hello: Hello, proof: Proof) -> bool:
         """Return whether a dialer is this client, and takes up the offer to resume."""
+        if hello.name != self.name or not self._may_resume:
+            return False
         ours = self.conversations
         held = ours.incarnation, ours.incoming, ours.outgoing.id
-        named = hello.incarnation, proof.mine, proof.yours
-        return self.offers_resume and hello.name == self.name and named == held
+        return held == (hello.incarnation, proof.mine, proof.yours)
 
     def attach(self, stream: ByteStream, session: Session) -> None:
         """Start the session.
@@ -70,6 +77,7 @@ class ClientPeer(Peer):
 
     async def say_bye(self, _reason: str) -> None:
         """End the session as a node that restarts does, so the tool holds its casts back."""
+        self._is_dismissed = True
         self.post(pack((CHOKE, ALL)), CHOKE, None)
         self.wake()
         await self.drain()
@@ -100,11 +108,11 @@ class ClientPeer(Peer):
 
     async def _run(self, connection: Connection) -> None:
         reason = await connection.run()
-        if self._latest is connection and self.offers_resume and reason != "bye":
+        if self._latest is connection and self._may_resume and reason != "bye":
             self.connection = None
-            with AwakeTimeout(
-                self._config.dead_after
-            ):  # as for a client that is silent
+            # If this node has ended the connection, the client's loop may be blocked.
+            silence = connection.session.dead_after
+            with AwakeTimeout(silence if reason == REASON else self._config.dead_after):
                 await trio.sleep_forever()
         if self._latest is not connection:
             return  # the client has resumed

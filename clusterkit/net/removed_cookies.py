@@ -8,7 +8,8 @@ calls, casts, streams and monitors go on, however long they take.
 A client resumes only if both ends have offered that; see `Peer.offer_resume`. A tool such as
 `cluster-cli` makes no offer, and neither does release 0.12.0. Such a peer gets a Bye, as in a
 graceful restart. A Bye fails the calls that are under way, so it waits for a pause of `QUIET`
-seconds, within the same `drain_timeout`.
+seconds, within the same `drain_timeout`. A peer that has not read the offer gets no Bye, because
+it may be a client whose loop is blocked, and which resumes later.
 """
 
 from __future__ import annotations
@@ -29,14 +30,39 @@ REASON: Final = "cookie"
 QUIET: Final = 1.0
 """Seconds without a message after which a peer that cannot resume gets its Bye."""
 
-BYE_TIME: Final = 1.0
-"""Seconds that such a peer gets to acknowledge the last messages."""
+PACE: Final = 0.01
+"""Seconds between the turns of two peers that resume; less if `drain_timeout` is too short for
+that. If all dialled at once, they would push each other out of the `handshake_slots`."""
+
+OVERTIME: Final = 0.9
+"""Seconds after `drain_timeout` in which the busy peers that resume take their turns, and the
+others acknowledge the last messages."""
 
 
-async def end_connection(
-    kernel: Kernel, peer: Link | ClientPeer, connection: Connection
+def end_connections(kernel: Kernel) -> None:
+    """Begin to end the connections whose cookies the kernel no longer has."""
+    due = [
+        (peer, peer.connection)
+        for peer in kernel.all_peers()
+        if peer.connection is not None and peer.cookie not in kernel.cookies
+    ]
+    timeout = kernel.config.drain_timeout
+    for place, (peer, connection) in enumerate(due):
+        earliest = place * min(PACE, timeout / len(due))
+        latest = timeout + place * min(PACE, OVERTIME / len(due))
+        kernel.spawn(_end_connection, kernel, peer, connection, (earliest, latest))
+
+
+async def _end_connection(
+    kernel: Kernel,
+    peer: Link | ClientPeer,
+    connection: Connection,
+    turn: tuple[float, float],
 ) -> None:
-    """End a peer's connection, unless it ends by itself or its cookie is valid again."""
+    """End a peer's connection, unless it ends by itself or its cookie is valid again.
+
+    `turn` has the seconds after which a peer that resumes loses it, at the earliest and latest.
+    """
 
     def is_due() -> bool:
         # No peer could come back to a node that is about to end.
@@ -44,16 +70,25 @@ async def end_connection(
         is_open = connection.ended is None
         return is_open and peer.cookie not in kernel.cookies and not is_ending
 
+    def must_wait() -> bool:
+        earliest, latest = turn if peer.resumes else (0.0, kernel.config.drain_timeout)
+        waited = trio.current_time() - began
+        is_ready = waited >= earliest and _loses_nothing(peer, connection)
+        return waited < latest and not is_ready
+
     if not is_due():
         return
+    began, outgoing = trio.current_time(), peer.conversations.outgoing
     peer.offer_resume()
-    with trio.move_on_after(kernel.config.drain_timeout):
-        while is_due() and not _loses_nothing(peer, connection):  # noqa: ASYNC110 - an event would cost each call
+    offer_number = outgoing.sent + len(peer.outbox.control)
+    while is_due() and must_wait():  # noqa: ASYNC110 - an event would cost each call
+        await trio.sleep(kernel.config.ack_delay)
+    with trio.move_on_after(OVERTIME):
+        while is_due() and not peer.resumes and outgoing.acked < offer_number:  # noqa: ASYNC110
             await trio.sleep(kernel.config.ack_delay)
-    if not is_due():
-        return
-    if not peer.resumes:
-        with trio.move_on_after(BYE_TIME):
+        if not is_due():
+            return
+        if not peer.resumes:
             await peer.say_bye(REASON)
     connection.detach(REASON)
 

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from itertools import count
 
@@ -17,16 +19,18 @@ from clusterkit import (
     GenServer,
     call,
     cast,
+    create_client,
     create_cluster,
     stream,
 )
 from clusterkit.errors import NodeDown
 from clusterkit.net.client import connect_as_client
+from clusterkit.net.transport import StreamBroken
 from clusterkit.testing import simulated
 from tests.core.clients.counters import Counter, client_of
 from tests.durable.hosts import COOKIE, environment
 from tests.promises import Promise
-from tests.sim.rings import form, until
+from tests.sim.rings import at, form, until
 
 OLD, NEW = "old", "new"
 STEPS = [OLD, NEW], [NEW, OLD], [NEW]
@@ -206,6 +210,64 @@ async def test_a_client_reads_its_cookie_file_when_it_reconnects(sim, tmp_path):
         await rotate(node)
         assert await client.call("counter", "finish", 30, timeout=60) == "done"
         assert [one.cookie for one in node.kernel.clients] == [NEW.encode()]
+
+
+@Promise("rotation-interrupts-nothing")
+@pytest.mark.parametrize("seconds", [10.5, 12, 28])
+@once
+async def test_a_client_whose_loop_is_blocked_resumes(sim, seconds):
+    node = await sim.start("a", actors={"notes": Notes}, cookie=OLD)
+    options = {"cookie": [OLD, NEW], "platform": replace(sim.platform("web"), pause=30)}
+
+    async def run_client(task_status):
+        async with create_client("web", nodes=[at("a")], **options) as client:
+            task_status.started(trio.lowlevel.current_task())
+            assert await client.call("notes", "read", "web", 15, timeout=60) == []
+            await client.cast("notes", "note", "web", 1)
+            assert await client.call("notes", "read", "web") == [1]
+
+    async with trio.open_nursery() as nursery:
+        process = await nursery.start(run_client)
+        await trio.sleep(1)
+        sim._loops.pause(process)
+        await rotate(node)
+        await trio.sleep(seconds)
+        assert seconds < LIMIT or not any(c.connection for c in node.kernel.clients)
+        sim._loops.resume(process)
+
+
+@Promise("rotation-interrupts-nothing")
+@once
+async def test_a_client_that_fails_to_write_still_reads_the_offer(sim, monkeypatch):
+    node = await sim.start("a", actors={"counter": Counter}, cookie=OLD)
+    async with client_of(sim, "a", cookie=[OLD, NEW]) as client:
+        broken = client.kernel.peers["a"].connection._stream
+        send_nowait = type(broken).send_nowait
+
+        def fail_to_send(stream, data):
+            if stream is broken:
+                raise StreamBroken("Broken pipe")
+            return send_nowait(stream, data)
+
+        monkeypatch.setattr(type(broken), "send_nowait", fail_to_send)
+        await rotate(node)
+        assert await client.call("counter", "add", 1) == 1
+
+
+@Promise("rotation-interrupts-nothing")
+@once
+async def test_clients_take_turns_at_the_handshake_slots(sim):
+    sim.network.everywhere(delay=0.01)
+    config = Config(handshake_slots=8)
+    node = await sim.start("a", cookie=[OLD, NEW], config=config)
+    async with AsyncExitStack() as stack:
+        for _ in range(12):
+            client = await stack.enter_async_context(client_of(sim, "a", cookie=OLD))
+            await client.cookies.replace([NEW, OLD])
+        await rotate(node)
+        await until(lambda: {c.cookie for c in node.kernel.clients} == {NEW.encode()})
+        assert len(node.kernel.clients) == 12
+        assert not node.kernel.refusals.rejected["timeout"]
 
 
 OLD_CLIENT = """
