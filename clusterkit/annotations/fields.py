@@ -163,18 +163,28 @@ def declared_fields(cls: type) -> dict[str, Field]:
     return fields_of(cls) or {}
 
 
-def field_types(annotation: Any) -> dict[str, Any]:
+def field_types(annotation: Any, *, runtime_only: bool = False) -> dict[str, Any]:
     """Return the types of the fields of a class, or of a generic one such as `Page[Item]`."""
     cls = get_origin(annotation) or annotation
     if is_model(cls):  # each `Page[Item]` is a class, so a bare `Page` has the defaults
         annotation = with_defaults(annotation)
-    return {name: filled(hint, annotation) for name, hint in _own_types(cls).items()}
+    own = _own_types(cls, runtime_only)
+    return {name: filled(hint, annotation) for name, hint in own.items()}
+
+
+def keys_of(annotation: Any) -> dict[str, Any]:
+    """Return the types of the keys of a `TypedDict`; none for any other annotation."""
+    is_dict = is_typed_dict(get_origin(annotation) or annotation)
+    return field_types(annotation) if is_dict else {}
 
 
 @cached_by_owner
-def _own_types(cls: type) -> dict[str, Any]:
+def _own_types(cls: type, runtime_only: bool = False) -> dict[str, Any]:  # noqa: FBT001, FBT002
     fields = fields_of(cls) or {}
-    return {name: field_type(cls, name, f.annotation) for name, f in fields.items()}
+    return {
+        name: field_type(cls, name, f.annotation, runtime_only=runtime_only)
+        for name, f in fields.items()
+    }
 
 
 def is_required_key(cls: Any, name: str, annotation: Any = None) -> bool:

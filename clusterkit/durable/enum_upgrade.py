@@ -18,6 +18,7 @@ from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.server import GenServer
 from clusterkit.annotations.evaluation import annotations_in, type_of
 from clusterkit.annotations.fields import field_types, fields_of, is_model
+from clusterkit.annotations.forms import inherited
 from clusterkit.annotations.search import types_in
 from clusterkit.durable.roster.roster import running_here
 from clusterkit.entities.field_history import MEMBERS
@@ -25,7 +26,7 @@ from clusterkit.errors import Rejected, StoreError
 from clusterkit.errors.cluster_error import hierarchy
 from clusterkit.introspection import annotations_of
 from clusterkit.wire.values.annotated_classes import is_ours
-from clusterkit.wire.values.members import prints_otherwise
+from clusterkit.wire.values.members import enums_in, prints_otherwise
 from clusterkit.wire.values.registration import is_registered, known_classes
 
 if TYPE_CHECKING:
@@ -72,6 +73,8 @@ def _has_durable_rows(kind: str, transaction: Transaction) -> bool:
 def refuse_new_texts() -> None:
     """Raise `StoreError` if an annotation now gives members that print unlike their values."""
     hints = _hints()
+    for hint in hints.copy():  # `types_in` follows no import for type checkers
+        hints += enums_in(hint).difference(types_in([hint]))
     for model in filter(is_model, [*types_in(hints)]):
         with suppress(Exception):  # an annotation is any object
             hints += filter(_had_plain_values, field_types(model).values())
@@ -93,18 +96,24 @@ def _had_plain_values(field: Any) -> bool:
     )
 
 
+def _annotations_in(actor: type, name: str, function: Any) -> list[Any]:
+    return [inherited(each, name, actor) for each in annotations_in(function)]
+
+
 def _hints() -> list[Any]:
     """Return the annotations of all imported actors and rejections, since any may make a key."""
     hints: list[Any] = [*filter(is_registered, known_classes().values())]
     base: Any = GenServer
     for actor in filterfalse(is_ours, hierarchy(base)):
-        for method in *actor._clusterkit_handlers.values(), *feeds_of(actor).values():  # noqa: SLF001
-            hints += annotations_in(method.function)
-        for task in actor._clusterkit_tasks.values():  # noqa: SLF001
+        for name, method in (actor._clusterkit_handlers | feeds_of(actor)).items():  # noqa: SLF001
+            hints += _annotations_in(actor, name, method.function)
+        for name, task in actor._clusterkit_tasks.items():  # noqa: SLF001
             # The last annotation is that of the result, which was a member already.
-            hints += annotations_in(task.function)[:-1] if task.durable else []
+            if task.durable:
+                hints += _annotations_in(actor, name, task.function)[:-1]
         if issubclass(actor, Entity):
-            hints += [*annotations_in(actor.load), *annotations_in(actor.merge)]
+            hints += _annotations_in(actor, "load", actor.load)
+            hints += _annotations_in(actor, "merge", actor.merge)
     for error in filterfalse(is_ours, hierarchy(Rejected)):
         for base in filterfalse(is_ours, error.__mro__):
             hints += [type_of(each, base) for each in annotations_of(base).values()]

@@ -65,7 +65,8 @@ class TaskResult(NamedTuple):
                 f"the task {spec.name} is done, but has left no result: it was not "
                 "public on the host where it ended"
             )
-        return result_codec(spec.function, is_secret=is_secret).decode(self.data)
+        codec = result_codec(spec.function, is_secret=is_secret)
+        return spec.with_members(codec.decode(self.data))
 
 
 def encode_result_or_fail(run: Run) -> bytes:

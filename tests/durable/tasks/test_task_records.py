@@ -493,7 +493,7 @@ async def test_a_new_host_cuts_a_slow_sweep_short(sim, monkeypatch):
 async def test_a_task_without_failures_stores_only_its_arguments_and_their_names(sim):
     world = await World(sim, attempts=5).start()
     await world.do("light", ("start", "n", LONG))
-    names_and_no_failures = [["*steps", "note", "**"], bytes(10)]
+    names_and_no_failures = [["*steps", "note", "**+"], bytes(10)]
     stored = [[LONG], {"note": "n"}, names_and_no_failures]
     assert world.records("data") == [(world.node.store.encode(stored),)]
 

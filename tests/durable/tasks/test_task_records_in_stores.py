@@ -159,7 +159,7 @@ async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
         *arguments, extras = node.store.decode("task", "bake", data)
         assert arguments == [[*ARGUMENTS], {"times": 2}]
         assert extras == [
-            ["*args", "times", "**"],
+            ["*args", "times", "**+"],
             bytes([0, 0, 0, 1, 0, 0, 0, 1, 0, 0]),
         ]
     assert await finished(store_url) == [f"{KEY} 3 done (True, 2)"]

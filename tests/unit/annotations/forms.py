@@ -136,8 +136,164 @@ if sys.version_info >= (3, 12):
         "a dataclass with a parameter": Form(
             BOX, "Box[X]", "@dataclass\nclass Box[V]:\n    body: V"
         ),
+        "a parameter beside the module's T": Form(
+            BOX, "Box[X]", "@dataclass\nclass Box[T]:\n    body: T"
+        ),
+        "a key's parameter beside the module's T": Form(
+            KEYS, "A[X]", "class A[T](TypedDict):\n    body: T"
+        ),
+        "an inherited parameter beside the module's T": Form(
+            BOX, "Box", "@dataclass\nclass B[T]:\n    body: T\nclass Box(B[X]): ..."
+        ),
         "a parameter with a bound": Form(
             BOX, "Box", "@dataclass\nclass Box[V: X]:\n    body: V"
+        ),
+    }
+
+HIDDEN_FROM_ENTITY_CHECK = [FORMS[name] for name in FORMS if "module's T" in name]
+"""`entity check` reads text as the previous release does, which takes the module's `T` for `Any`."""
+
+
+class CheckerForm(NamedTuple):
+    """The parameters of a handler that name the enum `Plan` as only a type checker sees it.
+
+    Attributes:
+        parameters: Those after `self`.
+        call: The source of a tuple with the arguments and the keyword arguments for the value `x`.
+        hidden: A line under `if TYPE_CHECKING:`. The module `{plans}` defines `Plan`.
+        source: What follows that block.
+        bases: The bases of the handler's class.
+        heirs: Defines `Shop`, the subclass of the handler's class `Base`.
+    """
+
+    parameters: str
+    call: str = "[x], {}"
+    hidden: str = "from {plans} import Plan"
+    source: str = ""
+    bases: str = "GenServer"
+    heirs: str = "class Shop(Base): ..."
+
+
+PLANS = """
+from enum import StrEnum
+from typing import TYPE_CHECKING
+from typing_extensions import TypeAliasType
+if TYPE_CHECKING:
+    Hidden = list[Plan]
+Quoted, Text, Named = list["Plan"], "list[Plan]", TypeAliasType("Named", "list[Plan]")
+class Plan(StrEnum):
+    PRO = "pro"
+    FREE = "free"
+"""
+
+ACTOR = """
+from typing import TYPE_CHECKING, Literal, TypeAlias, Unpack
+from clusterkit import GenServer
+if TYPE_CHECKING:
+    {0.hidden}
+{0.source}
+class Base({0.bases}):
+    @call
+    def take(self, {0.parameters}) -> None: ...
+{0.heirs}
+"""
+
+IN_LIST, AS_KEY, LAST = "[[x]], {}", "[], dict(plan=x)", "[1, x, x], {}"
+LOADED = "from {plans} import Plan\n"
+OPTIONS = f"{LOADED}class Options(TypedDict):\n    plan: Plan\n"
+GENERIC = CheckerForm(
+    "plan: T",
+    source=LOADED,
+    bases="GenServer, Generic[T]",
+    heirs="class Shop(Base[Plan]): ...",
+)
+
+CHECKER_FORMS = {
+    "an import": CheckerForm("plan: 'Plan'"),
+    "an optional import": CheckerForm("plan: 'Plan | None'"),
+    "an import in a list": CheckerForm("plans: list['Plan']", IN_LIST),
+    "an import in a Literal": CheckerForm("plan: 'Literal[Plan.FREE, Plan.PRO]'"),
+    "a renamed import": CheckerForm(
+        "plan: 'P'", hidden="from {plans} import Plan as P"
+    ),
+    "an imported module": CheckerForm("plan: 'p.Plan'", hidden="import {plans} as p"),
+    "an alias of an import": CheckerForm(
+        "plans: A", IN_LIST, source="A = list['Plan']"
+    ),
+    "a text alias of an import": CheckerForm(
+        "plans: A", IN_LIST, source="A: TypeAlias = 'list[Plan]'"
+    ),
+    "a TypeAliasType of an import": CheckerForm(
+        "plans: A", IN_LIST, source="A = TypeAliasType('A', 'list[Plan]')"
+    ),
+    "a hidden alias": CheckerForm("plans: 'A'", IN_LIST, "A = list[Plan]", LOADED),
+    "a hidden recursive alias": CheckerForm(
+        "plans: 'A'", "[[[x]]], {}", "A: TypeAlias = 'list[Plan | A]'", LOADED
+    ),
+    **{
+        f"an imported alias, {name}": CheckerForm(
+            f"plans: '{name}'", IN_LIST, f"from {{plans}} import {name}"
+        )
+        for name in ("Hidden", "Quoted", "Text", "Named")
+    },
+    **{
+        f"another module's alias, {name}": CheckerForm(
+            f"plans: {name}", IN_LIST, "pass", f"from {{plans}} import {name}"
+        )
+        for name in ("Quoted", "Text")
+    },
+    "unpacked keys": CheckerForm("**options: Unpack[Options]", AS_KEY, source=OPTIONS),
+    "a starred tuple": CheckerForm("n, *plans: *tuple[Plan, ...]", LAST, source=LOADED),
+    "a starred tuple of an import": CheckerForm("n, *plans: *tuple['Plan', ...]", LAST),
+    "an unpacked tuple": CheckerForm(
+        "*args: Unpack[tuple[int, Plan, Plan]]", LAST, source=LOADED
+    ),
+    "a tuple with a starred part": CheckerForm(
+        "*args: *tuple[int, *tuple[Plan, ...]]", LAST, source=LOADED
+    ),
+    "a generic actor": GENERIC,
+    "a generic actor's list": GENERIC._replace(
+        parameters="plans: list[T]", call=IN_LIST
+    ),
+    "a generic actor's import": GENERIC._replace(
+        source="", heirs="class Shop(Base['Plan']): ..."
+    ),
+    "a generic actor's keys": GENERIC._replace(
+        parameters="**options: Unpack[Options[T]]",
+        call=AS_KEY,
+        source=f"{LOADED}class Options(TypedDict, Generic[U]):\n    plan: U",
+    ),
+    "a generic actor, inherited twice": GENERIC._replace(
+        call=IN_LIST, heirs="class B(Base[list[U]]): ...\nclass Shop(B[Plan]): ..."
+    ),
+    "a generic actor in a diamond": GENERIC._replace(
+        heirs="class A(Base): ...\nclass B(Base[Plan]): ...\nclass Shop(A, B): ..."
+    ),
+}
+
+if sys.version_info >= (3, 12):
+    CHECKER_FORMS |= {
+        "a type statement of an import": CheckerForm(
+            "plans: A", IN_LIST, source="type A = list[Plan]"
+        ),
+        "a generic type statement of an import": CheckerForm(
+            "plans: A[Plan]",
+            IN_LIST,
+            "from collections.abc import Sequence",
+            f"{LOADED}type A[V] = Sequence[V]",
+        ),
+    }
+
+if sys.version_info >= (3, 14):
+    SEQUENCE = "from collections.abc import Sequence"
+    CHECKER_FORMS |= {
+        "a lazy import": CheckerForm("plans: list[Plan] | None", IN_LIST),
+        "a lazy import beside a class": CheckerForm("plan: Plan | bytes"),
+        "a lazy container": CheckerForm(
+            "plans: Sequence[Plan]", IN_LIST, SEQUENCE, LOADED
+        ),
+        "a generic actor's lazy container": GENERIC._replace(
+            parameters="plans: Sequence[T]", call=IN_LIST, hidden=SEQUENCE
         ),
     }
 
