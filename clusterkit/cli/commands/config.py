@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.printer import OK, result_line
-from clusterkit.cli.run.settings import SUFFIX, default_state, run_settings
+from clusterkit.cli.run.settings import default_state, run_settings
 from clusterkit.cluster.cookies.lookup import COOKIE_FILE, COOKIE_VARIABLE
 from clusterkit.names import check_name, is_name
 
@@ -57,7 +57,7 @@ def _is_file(word: str) -> bool:
 
     A word without a dot is a name even if a file has it, such as the service's script.
     """
-    if word.lower().endswith(SUFFIX):
+    if word.lower().endswith(".toml"):
         return True
     return ("." in word or not is_name(word)) and isfile(word)  # noqa: PTH113 - never raises
 

@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.cli.errors import UsageError
-from clusterkit.cli.run.settings import SUFFIX, run_settings
+from clusterkit.cli.run.settings import run_settings
 from clusterkit.cli.run.worker import Supervision
 
 if TYPE_CHECKING:
@@ -17,15 +16,7 @@ if TYPE_CHECKING:
 
 
 def carry_out_run(values: Mapping[str, Any], output: Output) -> int:
-    """Execute `run` with its arguments and options; return the exit status.
-
-    Raises:
-        UsageError: A file of settings stands in place of the node's name.
-    """
-    if (name := values.get("name", "")).lower().endswith(SUFFIX):
-        raise UsageError(
-            f"run takes a node's name; to read a file, use --config {name}"
-        )
+    """Execute `run` with its arguments and options; return the exit status."""
     supervision = Supervision.of_this_process()
     if supervision is not None:
         values = supervision.values

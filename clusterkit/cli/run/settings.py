@@ -26,9 +26,6 @@ if TYPE_CHECKING:
 USUAL_FILE: Final = "clusterkit.toml"
 """The usual name of the file; `run` warns if it exists here and is not read."""
 
-SUFFIX: Final = ".toml"
-"""A word that ends like this stands for a file of settings, and never for a node."""
-
 
 def run_settings(
     values: Mapping[str, Any],

@@ -146,7 +146,6 @@ async def test_a_name_stays_a_name(show, folder):
         ("config show absent.toml", "absent.toml"),
         ("config show a.toml --config b.toml", "given twice"),
         ("config check a.toml --config b.toml", "given twice"),
-        ("run node.toml", "--config node.toml"),
     ],
 )
 async def test_no_file_is_ignored(cli, line, text):
