@@ -1,0 +1,163 @@
+"""Types for pydantic that leave the check or the writing of a value to a function."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Annotated, Any
+
+from pydantic import GetPydanticSchema
+from pydantic_core import PydanticSerializationUnexpectedValue, core_schema
+
+from clusterkit.aio.web.shown.kinds import COLLECTIONS, class_of, is_record
+from clusterkit.aio.web.shown.refusals import Refusal
+from clusterkit.annotations.evaluation import Unknown
+from clusterkit.annotations.fields import config_of
+from clusterkit.annotations.forms import fits
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from pydantic import GetCoreSchemaHandler
+
+
+def instances_of(cls: Any, rivals: list[Any], write: Callable[[Any, Any], Any]) -> Any:
+    """Return a type for the instances of a class that pydantic is not to write.
+
+    Args:
+        cls: The class. An `Unknown` stands for the class of that name.
+        rivals: The other members of the union. One that is a nearer base of a value takes it.
+        write: Gets a value, and its base that `cls` stands for.
+    """
+    name = _name_of(cls)
+    names = {name, *(_name_of(class_of(each)) for each in rivals)}
+
+    def base_of(value: Any) -> Any:
+        bases = (base for base in type(value).__mro__ if _name_of(base) in names)
+        nearest = next(bases, None)
+        if nearest is not None:
+            return nearest if _name_of(nearest) == name else None
+        is_alone = isinstance(cls, type) and not rivals
+        return cls if is_alone and fits(value, cls) else None
+
+    def validate(value: Any) -> Any:
+        if base_of(value) is None:
+            raise _misfit(value, cls)
+        return value
+
+    def serialize(value: Any) -> Any:
+        if (base := base_of(value)) is None:
+            raise PydanticSerializationUnexpectedValue(name)
+        return write(value, base)
+
+    def schema(*_: Any) -> Any:
+        serializer = core_schema.plain_serializer_function_ser_schema(serialize)
+        return core_schema.no_info_plain_validator_function(
+            validate, serialization=serializer
+        )
+
+    return Annotated[Any, GetPydanticSchema(schema)]
+
+
+def collection(prepared: Any, cls: type) -> Any:
+    """Return a type for a collection of the class `cls`, which pydantic knows as `prepared`."""
+
+    def validate(value: Any) -> Any:
+        if _is_misplaced(value, cls):
+            raise _misfit(value, cls)
+        return value
+
+    def as_list(value: Any) -> Any:
+        is_collection = isinstance(value, COLLECTIONS) and not _is_misplaced(value, cls)
+        return [*value] if is_collection else value
+
+    def as_deque(value: Any) -> Any:
+        # Older releases of pydantic would write any other value, without a warning.
+        if not isinstance(value, deque):
+            raise PydanticSerializationUnexpectedValue("deque")
+        return value
+
+    if cls is deque:
+        return _filtered(prepared, validate, as_deque)
+    return _filtered(prepared, validate, None if cls in COLLECTIONS else as_list)
+
+
+def _is_misplaced(value: Any, cls: type) -> bool:
+    """Return whether a value is a record, and no `cls`. Pydantic would iterate over its fields."""
+    is_named_tuple_there = isinstance(value, tuple) and isinstance(value, cls)
+    return is_record(type(value)) and not is_named_tuple_there
+
+
+def record(
+    prepared: Any,
+    cls: type,
+    restrict: Callable[[Any], Any],
+    check: Callable[[Any], None] | None,
+) -> Any:
+    """Return a type for a class with fields, which pydantic knows as `prepared`.
+
+    Args:
+        prepared: The class, or its stand-in.
+        cls: The class.
+        restrict: Gets a value of another class, and returns what pydantic may see of it.
+        check: Gets each instance before it is written, and may refuse it.
+    """
+    keeps_subclass = config_of(cls).get("revalidate_instances", "never") == "never"
+
+    # Each value is restricted once: before pydantic converts it, or else before it is written.
+    def validate(value: Any) -> Any:
+        own = type(value)
+        is_kept = own is cls or (keeps_subclass and cls in own.__mro__)
+        return value if is_kept else restrict(value)
+
+    def serialize(value: Any) -> Any:
+        own = type(value)
+        if own is not cls:
+            if cls not in own.__mro__:
+                # Older releases of pydantic would write any object with the same attributes.
+                raise PydanticSerializationUnexpectedValue(cls.__name__)
+            value = restrict(value)
+        if check:
+            check(value)
+        return value
+
+    return _filtered(prepared, validate, serialize)
+
+
+def _filtered(
+    prepared: Any,
+    validate: Callable[[Any], Any],
+    serialize: Callable[[Any], Any] | None,
+) -> Any:
+    """Return a type whose values pass a function before pydantic validates or writes them."""
+
+    def schema(source: Any, handler: GetCoreSchemaHandler) -> Any:
+        inner = handler(source)
+        if serialize:
+            # In a layer of its own, since a serializer replaces any other of the same layer.
+            serializer = core_schema.wrap_serializer_function_ser_schema(
+                lambda value, write: write(serialize(value)), schema=inner
+            )
+            inner = core_schema.no_info_after_validator_function(
+                lambda value: value, inner, serialization=serializer
+            )
+        return core_schema.no_info_before_validator_function(validate, inner)
+
+    return Annotated[prepared, GetPydanticSchema(schema)]
+
+
+def _name_of(cls: Any) -> str:
+    """Return the name of a class; `Page` for pydantic's class `Page[Item]`."""
+    return str(getattr(cls, "__name__", "")).partition("[")[0]
+
+
+def _misfit(value: Any, cls: Any) -> Refusal:
+    if isinstance(cls, Unknown):
+        return Refusal(
+            f"{cls.__name__} cannot be evaluated; import it at the top level of its "
+            "module, and not only for type checkers"
+        )
+    name = type(value).__name__
+    return Refusal(
+        f"a {name} is no {cls.__name__}; send the declared type, or add {name} to the "
+        "annotation"
+    )
