@@ -76,16 +76,25 @@ class ClientPeer(Peer):
         self.wake_senders()
 
     async def say_bye(self, _reason: str) -> None:
-        """End the session as a node that restarts does, so the tool holds its casts back."""
+        """End the session as a node that restarts does, once the open calls are answered.
+
+        The tool meanwhile holds its casts back, and sends no more calls.
+        """
         self._is_dismissed = True
         self.post(pack((CHOKE, ALL)), CHOKE, None)
         self.wake()
-        await self.drain()
+        await self.drain(answers_calls=True)
 
-    async def drain(self) -> None:
-        """Wait until the tool has acknowledged all queued messages, then say Bye."""
+    async def drain(self, *, answers_calls: bool = False) -> None:
+        """Wait until the tool has acknowledged all queued messages, then say Bye.
+
+        Args:
+            answers_calls: Whether to wait for its open calls, too.
+        """
         while self.connection is not None:
-            if not len(self.outbox) and not self.conversations.outgoing.unacked:
+            has_calls = answers_calls and len(self.open_calls) > self.served_streams
+            has_unsent = len(self.outbox) or self.conversations.outgoing.unacked
+            if not (has_calls or has_unsent):
                 self.connection.leave()
                 self.connection.flush()  # now, or the Bye would acknowledge later calls
                 await self.connection.finish()

@@ -25,6 +25,7 @@ from clusterkit import (
 )
 from clusterkit.errors import NodeDown
 from clusterkit.net.client import connect_as_client
+from clusterkit.net.peer import Peer
 from clusterkit.net.transport import StreamBroken
 from clusterkit.testing import simulated
 from tests.core.clients.counters import Counter, client_of
@@ -153,6 +154,29 @@ async def test_a_tool_that_cannot_resume_gets_a_bye(sim):
         with trio.fail_after(LIMIT):
             await tool.ended.wait()
     assert tool.lost == "bye"
+
+
+@once
+async def test_a_busy_client_that_cannot_resume_gets_every_answer(sim, monkeypatch):
+    monkeypatch.setattr(Peer, "accept_resume", lambda _: None)
+    node = await sim.start("a", actors={"counter": Counter}, cookie=OLD)
+    async with client_of(sim, "a", cookie=OLD) as client:
+
+        async def call_until_refused():
+            while True:
+                try:
+                    await client.call("counter@a", "finish", 0.3)
+                except NodeDown as error:
+                    outcomes.append(error.outcome)
+                    return
+
+        outcomes = []
+        async with trio.open_nursery() as nursery:
+            for _ in range(3):
+                nursery.start_soon(call_until_refused)
+                await trio.sleep(0.1)
+            await rotate(node)
+        assert outcomes == ["not sent"] * 3
 
 
 async def work(sim, caller, name, target):
