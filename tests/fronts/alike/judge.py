@@ -12,6 +12,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import attrs
+import numpy as np
 from pydantic import BaseModel
 
 from clusterkit.errors import (
@@ -104,6 +105,10 @@ def refusals(value):
         has_own_keys = isinstance(part, dict) and any(map(fields_of, part))
         if cls is Unnamed or hasattr(cls, "default_factory") or has_own_keys:
             yield Row.UNSENDABLE, EncodeError
+        if isinstance(part, np.ndarray) and (
+            cls is not np.ndarray or part.dtype == "O"
+        ):
+            yield Row.UNSENDABLE, EncodeError
         if cls in WITHOUT_BASE:
             yield Row.OTHER_SUBCLASS, EncodeError
         if cls is int and not -(2**63) <= part < 2**64:
@@ -127,7 +132,7 @@ def is_exact(api, caller, place, role):
 
 def check_exact(sent, seen):
     """Raise `Unlisted` unless a copy has the same types and values, and nothing in common."""
-    if type(sent) is not type(seen) or (sent is seen and type(sent).__hash__ is None):
+    if type(sent) is not type(seen) or _is_shared(sent, seen):
         raise Unlisted(sent, seen)
     ours, theirs = parts_of(sent), parts_of(seen)
     if isinstance(sent, SETS):
@@ -136,6 +141,14 @@ def check_exact(sent, seen):
         raise Unlisted(sent, seen)
     for pair in zip(ours or (), theirs or (), strict=True):
         check_exact(*pair)
+
+
+def _is_shared(sent, seen):
+    """Return whether a later change of a value would show in its copy."""
+    if isinstance(sent, np.ndarray):
+        owner = sent if sent.base is None else sent.base
+        return owner.flags.writeable and np.shares_memory(sent, seen)
+    return sent is seen and type(sent).__hash__ is None
 
 
 def rows_for(sent, seen, role):
@@ -185,6 +198,8 @@ class Comparison:
             return self.of_other_type(sent, seen)
         if parts_of(sent) is not None:
             return self.of_parts(sent, seen)
+        if isinstance(sent, np.ndarray) and _is_shared(sent, seen):
+            raise Unlisted(sent, seen)
         # Unlike `==`, this tells 1.0 from 1.00, and takes NaN.
         if repr(sent) == repr(seen):
             return set()
@@ -228,7 +243,12 @@ class Comparison:
     def of_times(self, sent, seen):
         rows, due = set(), sent
         if sent.tzinfo is not None and type(sent.tzinfo) is not ZoneInfo:
-            due = due.replace(tzinfo=timezone(sent.utcoffset()))
+            key = getattr(
+                sent.tzinfo, "key", None
+            )  # newer releases of dateutil have one
+            due = due.replace(
+                tzinfo=ZoneInfo(key) if key else timezone(sent.utcoffset())
+            )
             if repr(due) != repr(sent):
                 rows.add(Row.FIXED_OFFSET)
         if due.fold and due.replace(fold=0).utcoffset() == due.utcoffset():

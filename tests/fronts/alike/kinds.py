@@ -13,6 +13,7 @@ from typing import Annotated, Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import numpy as np
 import pydantic
 import pytest
 from dateutil import tz
@@ -87,6 +88,21 @@ def members(cls):
     return one_of(cls, *cls, *combined)
 
 
+def read_only(array):
+    array.flags.writeable = False
+    return array
+
+
+_BUFFER = np.arange(6.0)
+ARRAYS = [
+    _BUFFER,
+    _BUFFER.reshape(2, 3).T,
+    np.array([(1, 0.5)], [("count", "i4"), ("share", "f8")]),
+    np.broadcast_to(_BUFFER, (2, 6)),
+    read_only(np.arange(3)),
+    np.array([{"a": [1]}, None]),
+    np.ma.array([1, 2], mask=[False, True]),
+]
 ENUMS = Colour, Mode, Tier, Ratio, Shirt, Stars, *REGISTERED
 HASHABLE = [
     *drawn_types.LEAVES.elements,
@@ -195,15 +211,24 @@ def larger(kinds):
     )
 
 
+def annotated(kind):
+    return st.tuples(st.just(kind.annotation), kind.values)
+
+
 KINDS = st.recursive(
     st.sampled_from(LEAVES) | around(AROUND_HASHABLE, st.sampled_from(HASHABLE)),
     larger,
     max_leaves=4,
 )
-ANNOTATED = KINDS.flatmap(lambda k: st.tuples(st.just(k.annotation), k.values))
+ANNOTATED = KINDS.flatmap(annotated)
 """An annotation, and a value for it."""
 
-EACH_LEAF = st.tuples(*(st.tuples(st.just(k.annotation), k.values) for k in LEAVES))
+WITH_ARRAYS = st.recursive(st.just(one_of(Any, *ARRAYS)), larger, max_leaves=3).flatmap(
+    annotated
+)
+"""The same for numpy arrays inside containers and records."""
+
+EACH_LEAF = st.tuples(*map(annotated, LEAVES))
 """The same for each of the kinds that the others are made of."""
 
 
