@@ -70,7 +70,8 @@ async def test_actors_and_entities_work(sim: Decimal):
 @on_trio
 async def test_arguments_are_checked_against_what_is_defined_by_now(tmp_path: Decimal):
     types = ArgumentTypes(Shop.order.handler)
-    assert types.misfit([[Order([], None, {})], "any price", 1], {}) is None
+    assert types.misfit([[Order([], None, {})], 2.5, 1], {}) is None
+    assert "Decimal" in types.misfit([[], "any price", 1], {})
     assert "Order" in types.misfit([["tea"], 1, 1], {})
     assert "ForwardRef" not in types.misfit(["tea", 1, 1], {})
     assert "int" in types.misfit([[], 1, "many"], {})

@@ -10,6 +10,7 @@ from collections import Counter, OrderedDict, deque
 from contextlib import suppress
 from contextvars import ContextVar
 from copy import copy
+from functools import lru_cache
 from operator import is_
 from typing import TYPE_CHECKING, Any, Final, get_origin
 
@@ -68,11 +69,12 @@ _walk: Final[ContextVar[_Walk | None]] = ContextVar("walk for members", default=
 
 
 def _parts_of(value: Any) -> Sequence[Any]:
-    if type(value) in _MAPS:
+    cls: type = type(value)
+    if cls in _MAPS:
         return [*value, *value.values()]
-    if type(value) in _COLLECTIONS:
+    if cls in _COLLECTIONS:
         return [*value]
-    return [getattr(value, name, None) for name in declared_fields(type(value))]
+    return [getattr(value, name, None) for name in declared_fields(cls)]
 
 
 def once_per_part(restore: Restore) -> Restore:
@@ -98,7 +100,7 @@ def of_union(options: Sequence[Any], found: Sequence[Restore | None]) -> Restore
     """Make the members unless another option takes the value, and reads it otherwise."""
     pairs = [*zip(options, found, strict=True)]
 
-    def restore(value: Any) -> Any:
+    def choose(value: Any) -> Any:
         for option, each in pairs:
             if each and (new := each(value)) is not value:
                 walk = _walk.get() or _Walk()
@@ -110,7 +112,19 @@ def of_union(options: Sequence[Any], found: Sequence[Restore | None]) -> Restore
                         return new
         return value
 
-    return once_per_part(restore)
+    with_parts, restorers = once_per_part(choose), [*filter(None, found)]
+    choose_once = lru_cache(maxsize=256, typed=True)(choose)
+
+    def restore(value: Any) -> Any:
+        if type(value) not in LEAVES:
+            return with_parts(value)
+        for each in restorers:
+            if each(value) is not value:  # so it is the value of a member
+                new = choose_once(value)
+                return value if type(new) is type(value) else new
+        return value
+
+    return restore
 
 
 def of_instance(cls: Any, restore_fields: Restore) -> Restore:
@@ -138,15 +152,18 @@ def of_items(
 ) -> Restore:
     """For a collection. Between its first and last items, it may have `many` of one type."""
     fixed = len(first) + len(last)
+    of_each = many[0] if many and not fixed else None
 
     def restore(value: Any) -> Any:
         cls = type(value)
         if cls not in _COLLECTIONS:
             return value
-        restorers = first + many * (len(value) - fixed) + last
-        if len(restorers) != len(value):
+        if of_each is not None:
+            items = [*map(of_each, value)]
+        elif len(row := first + many * (len(value) - fixed) + last) == len(value):
+            items = [r(v) if r else v for r, v in zip(row, value, strict=True)]
+        else:
             return value
-        items = [r(v) if r else v for r, v in zip(restorers, value, strict=True)]
         if all(map(is_, items, value)):
             return value
         return deque(items, value.maxlen) if cls is deque else cls(items)

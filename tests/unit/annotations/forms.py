@@ -142,16 +142,10 @@ if sys.version_info >= (3, 12):
         "a key's parameter beside the module's T": Form(
             KEYS, "A[X]", "class A[T](TypedDict):\n    body: T"
         ),
-        "an inherited parameter beside the module's T": Form(
-            BOX, "Box", "@dataclass\nclass B[T]:\n    body: T\nclass Box(B[X]): ..."
-        ),
         "a parameter with a bound": Form(
             BOX, "Box", "@dataclass\nclass Box[V: X]:\n    body: V"
         ),
     }
-
-HIDDEN_FROM_ENTITY_CHECK = [FORMS[name] for name in FORMS if "module's T" in name]
-"""`entity check` reads text as the previous release does, which takes the module's `T` for `Any`."""
 
 
 class CheckerForm(NamedTuple):
@@ -290,7 +284,7 @@ if sys.version_info >= (3, 14):
         "a lazy import": CheckerForm("plans: list[Plan] | None", IN_LIST),
         "a lazy import beside a class": CheckerForm("plan: Plan | bytes"),
         "a lazy container": CheckerForm(
-            "plans: Sequence[Plan]", IN_LIST, SEQUENCE, LOADED
+            "plans: Row[Plan]", IN_LIST, f"{SEQUENCE} as Row", LOADED
         ),
         "a generic actor's lazy container": GENERIC._replace(
             parameters="plans: Sequence[T]", call=IN_LIST, hidden=SEQUENCE

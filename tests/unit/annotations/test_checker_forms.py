@@ -9,7 +9,7 @@ import pytest
 
 from clusterkit.actors.typecheck.arguments import ArgumentTypes
 from clusterkit.actors.typecheck.from_json import built_arguments
-from clusterkit.wire.values.members import of_arguments
+from clusterkit.wire.values.members import of_arguments, of_fields
 from tests.unit.annotations.forms import ACTOR, CHECKER_FORMS, HEAD, PLANS, CheckerForm
 
 NUMBERS = itertools.count()
@@ -104,3 +104,12 @@ def test_a_name_that_no_statement_gives_a_type_stays_plain(load, hidden):
     shop, plans = load(CheckerForm("plan: 'Plan'", hidden=hidden))
     importlib.import_module(plans)
     assert restorer_of(shop) is None
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="it has `class Page[T]`")
+def test_the_parameter_of_a_base_hides_the_modules_variable(load):
+    source = "@dataclass\nclass Page[T]:\n    body: T\nclass Plans(Page['Plan']): ..."
+    shop, plans = load(CheckerForm("", source=source))
+    plan, cls = importlib.import_module(plans).Plan, sys.modules[shop.__module__].Plans
+    assert of_fields(cls)({"body": "pro"})["body"] is plan.PRO
+    assert of_fields(cls, runtime_only=True) is None
