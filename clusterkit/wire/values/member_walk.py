@@ -31,7 +31,7 @@ _MAPS: Final = (dict, Counter, OrderedDict)
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 
 
-class _Walk:
+class _KnownParts:
     """What is known about the parts of one value.
 
     Each entry keeps the objects whose ids are in its key, so that no others get those ids.
@@ -65,7 +65,9 @@ class _Walk:
         return self._compared[key][0]
 
 
-_walk: Final[ContextVar[_Walk | None]] = ContextVar("walk for members", default=None)
+_walk: Final[ContextVar[_KnownParts | None]] = ContextVar(
+    "walk for members", default=None
+)
 
 
 def _parts_of(value: Any) -> Sequence[Any]:
@@ -84,7 +86,7 @@ def once_per_part(restore: Restore) -> Restore:
         if type(value) in LEAVES:
             return restore(value)
         if (walk := _walk.get()) is None:
-            token = _walk.set(_Walk())
+            token = _walk.set(_KnownParts())
             try:
                 return restore(value)
             finally:
@@ -103,7 +105,7 @@ def of_union(options: Sequence[Any], found: Sequence[Restore | None]) -> Restore
     def choose(value: Any) -> Any:
         for option, each in pairs:
             if each and (new := each(value)) is not value:
-                walk = _walk.get() or _Walk()
+                walk = _walk.get() or _KnownParts()
                 with suppress(Exception):  # it compares values of any class
                     rivals = [
                         r for o, r in pairs if o is not option and walk.takes(o, value)
