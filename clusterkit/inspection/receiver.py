@@ -123,8 +123,9 @@ class InspectionReceiver:
             if not is_crash(error):
                 raise
             fields = {"actor": request.name, "handler": request.event}
-            log(logger, logging.ERROR, "inspection_failed", error, **fields)
-            self._fail(caller, RemoteFault(type(error).__name__, text_of(error)))
+            raised = request.as_logged(error)
+            log(logger, logging.ERROR, "inspection_failed", raised, **fields)
+            self._fail(caller, RemoteFault(type(error).__name__, text_of(raised)))
 
     def _fail(self, caller: Caller, error: ClusterError) -> None:
         self._runtime.inbound_calls.fail(caller.origin, caller._record, error)  # noqa: SLF001

@@ -12,7 +12,7 @@ import trio
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.metadata import received
 from clusterkit.actors.middleware import Message
-from clusterkit.actors.secrecy import is_secret
+from clusterkit.actors.secrecy import as_logged, is_secret
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import BadArguments, NodeDown, NoSuchActor, Rejected, StoreDown
 from clusterkit.node.commands.dispatcher import Forbidden
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.engine import Transaction
     from clusterkit.store.store import Store
+    from clusterkit.structured_logging import Confidential
 
 R = TypeVar("R")
 Ts = TypeVarTuple("Ts")
@@ -160,6 +161,10 @@ class InspectionRequest:
         """Return what operators may see of the text of a task's error."""
         hides = is_secret(self._class(), None)
         return HIDDEN if hides else str(redact(self.runtime, text))
+
+    def as_logged(self, error: BaseException) -> BaseException | Confidential:
+        """Return a crash of this request as `log` and `text_of` take it."""
+        return as_logged(error, self._class(), None)
 
     def log_change(
         self, event: str, level: int = logging.WARNING, /, burst: int = 0, **fields: Any

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.handlers import Handler, own_handlers
+from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.typecheck.arguments import ArgumentTypes
 from clusterkit.actors.typecheck.values import MAX_KNOWN
 from clusterkit.errors import BadArguments
@@ -24,13 +25,15 @@ class CheckedHandler(Handler):
 
     Args:
         handler: The handler without the check. It becomes `unchecked`.
+        hides: Whether a refusal quotes no value and no key of a dict.
     """
 
-    __slots__ = ("_types", "unchecked")
+    __slots__ = ("_hides", "_types", "unchecked")
 
-    def __init__(self, handler: Handler) -> None:
+    def __init__(self, handler: Handler, *, hides: bool = False) -> None:
         self._copy_from(handler)
         self.unchecked = handler
+        self._hides = hides
         self._types = ArgumentTypes(handler)
         self.function = self._checked()
 
@@ -47,7 +50,7 @@ class CheckedHandler(Handler):
             BadArguments: They do not fit. The text says why.
         """
         super().check(args, kwargs)
-        misfit = self._types.misfit(args, kwargs or {})
+        misfit = self._types.misfit(args, kwargs or {}, hides=self._hides)
         if misfit is not None:
             raise BadArguments(misfit)
 
@@ -61,7 +64,7 @@ class CheckedHandler(Handler):
         def run(server: GenServer, *args: Any) -> Any:
             kinds = tuple(map(type, args))
             if kinds not in known:
-                misfit = types.misfit(args, {})
+                misfit = types.misfit(args, {}, hides=self._hides)
                 if misfit is not None:
                     self._refuse(server, BadArguments(misfit))
                     return None if self.is_plain else DONE
@@ -78,17 +81,27 @@ class CheckedHandler(Handler):
         server._clusterkit_process.drop_cast(self.event, server.caller.node, error)  # noqa: SLF001
 
 
-def checked(handler: Handler) -> Handler:
-    """Return a handler that checks the types of its arguments; the same each time."""
+def checked(handler: Handler, *, hides: bool) -> Handler:
+    """Return a handler that checks the types of its arguments; the same each time.
+
+    Classes with and without secrets may share a handler. So it has two such variants, and
+    the one that shows values keeps the one that hides them.
+    """
     if isinstance(handler, CheckedHandler):
         return handler
     if handler.checked is None:
         handler.checked = CheckedHandler(handler)
-    return handler.checked
+    showing = handler.checked
+    if not hides:
+        return showing
+    if showing.checked is None:
+        showing.checked = CheckedHandler(handler, hides=True)
+    return showing.checked
 
 
 def check_arguments(server: GenServer) -> None:
     """Let an actor refuse arguments that do not fit the annotations of its handlers."""
     vars(server)["_clusterkit_checks"] = True
     table = own_handlers(server)
-    table.update({event: checked(handler) for event, handler in table.items()})
+    for event, handler in table.items():
+        table[event] = checked(handler, hides=is_secret(type(server), event))

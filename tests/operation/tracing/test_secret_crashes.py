@@ -12,6 +12,7 @@ import trio
 import trio.lowlevel
 
 from clusterkit import (
+    Config,
     DurableEntity,
     Entity,
     GenServer,
@@ -26,13 +27,17 @@ from clusterkit import (
     stream,
     task,
 )
-from clusterkit.errors import ChildGaveUp, ClusterError, RemoteFault
+from clusterkit.errors import BadArguments, ChildGaveUp, ClusterError, RemoteFault
+from clusterkit.inspection import rows
+from clusterkit.inspection.operations import OPERATIONS, Operation
 from clusterkit.json_logs import JsonFormatter
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.testing import simulated
+from tests.durable.inspection.repairs import request
 from tests.fronts.aio.running import HERE
 from tests.fronts.web.dashboard.pages import Page
 from tests.promises import Promise
+from tests.sim.rings import until
 from tests.waiting import eventually
 
 scenario = simulated(seeds=[0])
@@ -237,8 +242,8 @@ async def crash(ref, cls, way):
     if way == "told":
         await ref.cast(cls.told)
     elif way == "rows":
-        async with ref.stream(cls.rows) as rows:
-            async for _ in rows:
+        async with ref.stream(cls.rows) as items:
+            async for _ in items:
                 pass
     elif way == "news":
         async with ref.subscribe(cls.news):
@@ -398,6 +403,93 @@ async def test_the_line_that_counts_throttled_crashes_has_no_text(sim, caplog):
             await node.entity(Cart, str(key)).call(Cart.plain)
     await trio.sleep(120)
     assert " ago=" in caplog.text
+    assert CARD not in caplog.text
+
+
+class Counter(GenServer):
+    @call
+    def ask(self, brand: Brand, cents: dict[str, int]): ...
+
+    @cast
+    def tell(self, brand: Brand, cents: dict[str, int]): ...
+
+
+class SecretCounter(Counter):
+    __clusterkit_secret__ = True
+
+
+@scenario
+async def test_checked_arguments_are_quoted_only_without_secrets(sim, caplog):
+    actors = {"open": Counter, "secret": SecretCounter}
+    node = await sim.start("a", actors=actors, config=Config(check_arguments=True))
+    for name in ("secret", "open"):
+        await node.cast(f"{name}@a", "tell", CARD, {})
+        with pytest.raises(BadArguments, match="must be") as raised:
+            await node.call(name, "ask", "visa", cents={CARD: ""})
+        assert f"cast_dropped actor={name}" in caplog.text
+        assert (CARD in caplog.text) == (CARD in str(raised.value)) == (name == "open")
+
+
+@Promise("secret-crash-has-no-text")
+@scenario
+async def test_a_failed_inspection_has_no_text(sim, monkeypatch, caplog):
+    node = await sim.start("a", entities=[Cart], store="app.db")
+    monkeypatch.setitem(OPERATIONS, "bug", Operation("inspection.rows:bug", "entity"))
+    monkeypatch.setattr(rows, "bug", lambda _: decline(), raising=False)
+    with pytest.raises(RemoteFault, match="Declined") as raised:
+        await request(node, "bug", "cart/1")
+    assert "inspection_failed" in caplog.text
+    assert CARD not in caplog.text + str(raised.value)
+
+
+class Basket(Entity, kind="basket"):
+    __clusterkit_secret__ = {"plain"}
+
+    @call
+    def plain(self): ...
+
+    @call
+    async def keep(self):
+        await self.save()
+
+    def dump(self):
+        return CARD
+
+    def load(self, value):
+        if self.key == "unloadable":
+            decline()
+
+    def merge(self, value):
+        decline()
+
+
+@Promise("secret-crash-has-no-text")
+@scenario
+async def test_load_has_no_text(sim, caplog):
+    async def call_once():
+        node = await sim.start("a", entities=[Basket], store="app.db")
+        await node.entity(Basket, "unloadable").call(Basket.keep)
+
+    await call_once()
+    await sim.stop("a")
+    with pytest.raises(RemoteFault, match="Declined") as raised:
+        await call_once()
+    assert "actor_crashed" in caplog.text
+    assert CARD not in caplog.text + str(raised.value)
+
+
+@Promise("secret-crash-has-no-text")
+@scenario
+async def test_merge_has_no_text(sim, caplog):
+    a = await sim.start("a", entities=[Basket])
+    b = await sim.start("b", entities=[Basket], seeds=[a.address])
+    await sim.converged()
+    sim.partition({"a"}, {"b"})
+    await until(lambda: all(n.owner("1", kind="basket") == n.info for n in (a, b)), 30)
+    for node in (a, b):
+        await node.entity(Basket, "1").call(Basket.plain)
+    sim.heal()
+    await until(lambda: "merge failed: Declined" in caplog.text, 30)
     assert CARD not in caplog.text
 
 
