@@ -57,7 +57,7 @@ def _is_file(word: str) -> bool:
 
     A word without a dot is a name even if a file has it, such as the service's script.
     """
-    if word.lower().endswith(".toml"):
+    if word.lower().endswith(".toml") or "/" in word:
         return True
     return ("." in word or not is_name(word)) and isfile(word)  # noqa: PTH113 - never raises
 

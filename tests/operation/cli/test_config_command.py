@@ -144,6 +144,7 @@ async def test_a_name_stays_a_name(show, folder):
     ("line", "text"),
     [
         ("config show absent.toml", "absent.toml"),
+        ("config show etc/absent", "cannot read"),
         ("config show a.toml --config b.toml", "given twice"),
         ("config check a.toml --config b.toml", "given twice"),
     ],
