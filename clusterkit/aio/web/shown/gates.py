@@ -9,7 +9,7 @@ from pydantic import GetPydanticSchema
 from pydantic_core import PydanticSerializationUnexpectedValue, core_schema
 
 from clusterkit.aio.web.shown.kinds import COLLECTIONS, class_of, is_record
-from clusterkit.aio.web.shown.refusals import Refusal
+from clusterkit.aio.web.shown.refusals import Unshowable
 from clusterkit.annotations.evaluation import Unknown
 from clusterkit.annotations.fields import config_of
 from clusterkit.annotations.forms import fits
@@ -150,14 +150,14 @@ def _name_of(cls: Any) -> str:
     return str(getattr(cls, "__name__", "")).partition("[")[0]
 
 
-def _misfit(value: Any, cls: Any) -> Refusal:
+def _misfit(value: Any, cls: Any) -> Unshowable:
     if isinstance(cls, Unknown):
-        return Refusal(
+        return Unshowable(
             f"{cls.__name__} cannot be evaluated; import it at the top level of its "
             "module, and not only for type checkers"
         )
     name = type(value).__name__
-    return Refusal(
+    return Unshowable(
         f"a {name} is no {cls.__name__}; send the declared type, or add {name} to the "
         "annotation"
     )

@@ -11,7 +11,7 @@ from pydantic import TypeAdapter
 
 from clusterkit.aio.web.shown.kinds import class_of, is_of_pydantic, is_record
 from clusterkit.aio.web.shown.masks import hidden_by, stricter_fields
-from clusterkit.aio.web.shown.refusals import Refusal
+from clusterkit.aio.web.shown.refusals import Unshowable
 from clusterkit.annotations.fields import declared_fields, field_types, is_named_tuple
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class Guards:
                 continue
             declared = self._writer_for(hint).write(getattr(value, name))
             if count > _count_keys(declared):
-                raise Refusal(
+                raise Unshowable(
                     f"the field {name!r} of {class_of(model).__name__} holds a value "
                     "with more fields than its declared class; send that class, or "
                     "give each generic model its arguments"

@@ -21,7 +21,7 @@ from clusterkit.aio.web.shown.kinds import (
     parts_of,
     records_in,
 )
-from clusterkit.aio.web.shown.refusals import Refusal
+from clusterkit.aio.web.shown.refusals import Unshowable
 from clusterkit.annotations.fields import declared_fields, field_types, is_secret_type
 from clusterkit.annotations.forms import members_of
 
@@ -35,7 +35,7 @@ def stricter_fields(own: type, declared: Any) -> list[str]:
     The value's own class has to write these first.
 
     Raises:
-        Refusal: Both classes mask a field, and in different ways.
+        Unshowable: Both classes mask a field, and in different ways.
     """
     cls, own_types = class_of(declared), field_types(own)
     if _model_serializers(own) - _model_serializers(cls):
@@ -54,9 +54,9 @@ def stricter_fields(own: type, declared: Any) -> list[str]:
     return found
 
 
-def hidden_by(own: type, what: str, declared: type) -> Refusal:
+def hidden_by(own: type, what: str, declared: type) -> Unshowable:
     """Return the error for a value whose class hides what the declared class would show."""
-    return Refusal(
+    return Unshowable(
         f"{own.__name__} hides {what} in a way that the declared {declared.__name__} "
         f"does not; add {own.__name__} to the annotation"
     )

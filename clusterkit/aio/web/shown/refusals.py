@@ -11,11 +11,11 @@ from pydantic_core import PydanticSerializationError
 from clusterkit.aio.web.shown.kinds import class_of, records_in
 from clusterkit.annotations.fields import declared_fields
 
-noted: Final[ContextVar[list[Refusal]]] = ContextVar("noted")
+noted: Final[ContextVar[list[Unshowable]]] = ContextVar("noted")
 """The refusals while pydantic writes one value. Its own error keeps only their texts."""
 
 
-class Refusal(ValueError):
+class Unshowable(ValueError):
     """A value cannot be shown. The text names only classes and fields, so it may be logged.
 
     Attributes:
@@ -32,7 +32,7 @@ def reason_for(error: Exception, annotation: Any) -> str:
     """Return a text for an error. Those of pydantic and of a serializer may quote the value."""
     cause = error.__cause__ or error
     for each in error, cause:
-        if isinstance(each, Refusal):
+        if isinstance(each, Unshowable):
             return str(each)
     if isinstance(cause, ValidationError):
         return _reason_for_misfit(cause, annotation)
@@ -44,7 +44,7 @@ def reason_for(error: Exception, annotation: Any) -> str:
 def _reason_for_misfit(error: ValidationError, annotation: Any) -> str:
     misfits = error.errors(include_input=False)
     for misfit in misfits:
-        if isinstance(refusal := misfit.get("ctx", {}).get("error"), Refusal):
+        if isinstance(refusal := misfit.get("ctx", {}).get("error"), Unshowable):
             return str(refusal)
     # A location also has the keys of dicts, which are a part of the value.
     classes = map(class_of, records_in(annotation))

@@ -23,7 +23,7 @@ from clusterkit.aio.web.shown.kinds import (
     records_in,
 )
 from clusterkit.aio.web.shown.preparation import Preparation
-from clusterkit.aio.web.shown.refusals import Refusal, noted, reason_for
+from clusterkit.aio.web.shown.refusals import Unshowable, noted, reason_for
 from clusterkit.aio.web.shown.stand_ins import CONFIG
 from clusterkit.annotations.fields import (
     declared_fields,
@@ -41,7 +41,7 @@ def shown_whole(value: Any, annotation: Any) -> Any:
     """Return what `shown` does, for a snapshot or an event.
 
     Raises:
-        Refusal: Also if it would lose fields, as each event would whose base class gains one.
+        Unshowable: Also if it would lose fields, as each event would whose base class gains one.
     """
     data = shown(value, annotation)
     cls: type = type(value)
@@ -54,7 +54,7 @@ def shown_whole(value: Any, annotation: Any) -> Any:
         # Any other key may be a part of the value.
         more = [name for name in declared_fields(cls) if name in own.keys() - data]
         what = f"the field {more[-1]!r}" if more else "a field"
-        raise Refusal(
+        raise Unshowable(
             f"it has {what}, which the declared class lacks; send that class, or add "
             f"{cls.__name__} to the annotation to show all its fields"
         )
@@ -65,7 +65,7 @@ def shown(value: Any, annotation: Any) -> Any:
     """Return what `to_json` is to write for a value, with `plain` as its fallback.
 
     Raises:
-        Refusal: The value does not fit the annotation, or pydantic cannot write it.
+        Unshowable: The value does not fit the annotation, or pydantic cannot write it.
     """
     return _writer_for(annotation).write(value)
 
@@ -78,7 +78,7 @@ def plain(value: object) -> object:
         return arrays.for_json(value)
     if fields_of(type(value)) is None and not isinstance(value, deque):
         name = type(value).__name__
-        raise Refusal(f"{name} declares no fields; publish a dataclass or a model")
+        raise Unshowable(f"{name} declares no fields; publish a dataclass or a model")
     return _by_own_class(value)
 
 
@@ -113,7 +113,7 @@ class Writer:
         except Exception as error:  # noqa: BLE001 - a serializer may raise anything
             reason = reason_for(error, self._annotation)
         # Out here, it has no context that quotes the value.
-        raise Refusal(reason, is_final=True)
+        raise Unshowable(reason, is_final=True)
 
     def _write(self, value: Any) -> Any:
         if self._is_plain and has_no_fields(value):
@@ -123,7 +123,7 @@ class Writer:
             return self._dump(valid, mode="json", by_alias=True)
         except ValueError as error:
             # A second try at each level would take exponential time.
-            if isinstance(error, Refusal) and error.is_final:
+            if isinstance(error, Unshowable) and error.is_final:
                 raise
         return self._dump(_with_valid_fields(valid), mode="json", by_alias=True)
 
@@ -137,7 +137,7 @@ class Writer:
         return self._dump(record, include={0: {name}}, by_alias=False)
 
     def _dump(self, value: Any, **options: Any) -> Any:
-        dump, refusals = self._adapter.dump_python, list[Refusal]()
+        dump, refusals = self._adapter.dump_python, list[Unshowable]()
         token = noted.set(refusals)
         try:
             # By default pydantic only warns of a misfit, and then shows all of it.
@@ -160,8 +160,8 @@ def _writer_for(annotation: Any) -> Writer:
 
 
 def _by_own_class(value: Any) -> Any:
-    cls: type = type(value)
-    if cls in LEAVES or issubclass(cls, Enum):
+    cls: Any = type(value)
+    if cls in LEAVES or isinstance(value, Enum):
         return value
     if declared_fields(cls):
         return shown(value, cls)
