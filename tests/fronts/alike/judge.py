@@ -146,8 +146,7 @@ def check_exact(sent, seen):
 def _is_shared(sent, seen):
     """Return whether a later change of a value would show in its copy."""
     if isinstance(sent, np.ndarray):
-        owner = sent if sent.base is None else sent.base
-        return owner.flags.writeable and np.shares_memory(sent, seen)
+        return sent.flags.writeable and np.shares_memory(sent, seen)
     return sent is seen and type(sent).__hash__ is None
 
 

@@ -1,4 +1,4 @@
-"""A local copy has its own arrays, except those that nobody can write to."""
+"""A local copy has its own arrays, except those that are read-only."""
 
 import threading
 from dataclasses import dataclass
@@ -35,10 +35,6 @@ VIEWS = {
     "subclass": tagged,
     "structured": lambda b: b.view([("a", "i8"), ("b", "i8")]),
     "structured item": lambda b: b.view([("a", "i8"), ("b", "i8")])[0],
-    "read-only view": lambda b: read_only(b.view()),
-    "broadcast": lambda b: np.broadcast_to(b, (2, 6)),
-    "windows": lambda b: sliding_window_view(b, 2),
-    "read-only buffer": lambda b: np.frombuffer(b.data.toreadonly(), "i8"),
 }
 
 
@@ -49,20 +45,21 @@ def test_a_copy_does_not_follow_its_buffer(view):
     copy = snapshot(array)
     buffer[:] = -1
     assert (type(copy), repr(copy)) == (type(array), before)
-    assert copy.flags.writeable == array.flags.writeable
+    assert copy.flags.writeable
     assert copy.flags.fnc == array.flags.fnc
     assert getattr(copy, "unit", None) == getattr(array, "unit", None)
 
 
-def test_a_read_only_array_over_a_bytearray_is_copied():
-    copy = snapshot(read_only(np.frombuffer(buffer := bytearray(2), "u1")))
+@pytest.mark.filterwarnings("error")
+def test_a_writable_broadcast_array_is_copied_without_a_warning():
+    wide, _ = np.broadcast_arrays(buffer := np.zeros(1), np.zeros(2))
+    copy = snapshot(wide)
     buffer[0] = 1
     assert copy.tolist() == [0, 0]
 
 
-@pytest.mark.parametrize("freeze", [read_only, lambda array: array])
-def test_a_copy_does_not_follow_its_mask(freeze):
-    array = freeze(np.ma.array([1, 2], mask=[False, False]))
+def test_a_copy_does_not_follow_its_mask():
+    array = np.ma.array([1, 2], mask=[False, False])
     copy = snapshot(array)
     array.mask[0] = True
     assert copy.tolist() == [1, 2]
@@ -76,7 +73,9 @@ CONSTANTS = {
     "broadcast": lambda: np.broadcast_to(1.0, (9, 9)),
     "texts": lambda: read_only(np.array(["a"], object)),
     "masked": lambda: np.ma.masked,
-    "copy of a view": lambda: snapshot(np.broadcast_to(_BUFFER, (2, 2))),
+    "view of a writable table": lambda: read_only(_BUFFER.view()),
+    "windows": lambda: sliding_window_view(_BUFFER, 2),
+    "structured item": lambda: read_only(np.zeros(1, [("a", "i8")]))[0],
 }
 _BUFFER = np.zeros(2)
 
@@ -97,9 +96,11 @@ def test_a_mapped_file_is_shared_only_for_reading(tmp_path):
     assert snapshot(table) is table
 
 
-def test_the_copy_of_a_broadcast_array_is_as_small_as_its_buffer():
-    copy = snapshot(np.broadcast_to(_BUFFER, (10**12, 2)))
-    assert (copy.shape, np.shares_memory(copy[0], _BUFFER)) == ((10**12, 2), False)
+def test_a_loaded_table_stays_shared_while_its_slices_live(tmp_path):
+    np.save(tmp_path / "table.npy", np.zeros((3, 2)))
+    table = read_only(np.load(tmp_path / "table.npy"))  # its base stays writable
+    for array in table, table[0], table[1:], table.T:
+        assert snapshot(array) is array
 
 
 def test_one_array_in_two_places_has_one_copy():
