@@ -40,8 +40,6 @@ MOST_GROWTH = 13
 PACKED_TWICE = 2 * MOST_GROWTH
 """The codec estimates a value's depth, and packs it a second time if it is near the limit."""
 
-TRIES_EACH_MEMBER = "pydantic tries each typed dict of a union at each level"
-
 
 class Walk(NamedTuple):
     """A function that prepares a walk through the value of a shape, and returns that walk."""
@@ -240,9 +238,7 @@ def shape(request, own_names):
 
 
 @pytest.mark.parametrize("name", WALKS)
-def test_the_work_grows_no_faster_than_the_value(shape, name, request):
-    if (name, shape.record) == ("json_of_a_feed", "typed dict"):
-        request.applymarker(pytest.mark.xfail(reason=TRIES_EACH_MEMBER, strict=False))
+def test_the_work_grows_no_faster_than_the_value(shape, name):
     walk, factors = WALKS[name], {}
     for shares_much in {False, walk.keeps_shared_parts}:
         for make, size in (shape.wide, 6), (shape.deep, walk.depth):

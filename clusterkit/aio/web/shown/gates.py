@@ -3,51 +3,57 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from pydantic import GetPydanticSchema
-from pydantic_core import PydanticSerializationUnexpectedValue, core_schema
+from pydantic_core import (
+    PydanticKnownError,
+    PydanticSerializationUnexpectedValue,
+    core_schema,
+)
 
-from clusterkit.aio.web.shown.kinds import COLLECTIONS, class_of, is_record
+from clusterkit.aio.web.shown.kinds import COLLECTIONS, class_of, is_map, is_record
 from clusterkit.aio.web.shown.refusals import Unshowable
 from clusterkit.annotations.evaluation import Unknown
-from clusterkit.annotations.fields import config_of
-from clusterkit.annotations.forms import fits
+from clusterkit.annotations.fields import (
+    config_of,
+    declared_fields,
+    field_types,
+    is_required_key,
+)
+from clusterkit.annotations.forms import fits, is_typed_dict, plain_type
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from pydantic import GetCoreSchemaHandler
 
 
-def instances_of(cls: Any, rivals: list[Any], write: Callable[[Any, Any], Any]) -> Any:
+def instances_of(cls: Any, rivals: list[Any], write: Callable[[Any], Any]) -> Any:
     """Return a type for the instances of a class that pydantic is not to write.
 
     Args:
         cls: The class. An `Unknown` stands for the class of that name.
         rivals: The other members of the union. One that is a nearer base of a value takes it.
-        write: Gets a value, and its base that `cls` stands for.
+        write: Writes an instance.
     """
     name = _name_of(cls)
     names = {name, *(_name_of(class_of(each)) for each in rivals)}
 
-    def base_of(value: Any) -> Any:
-        bases = (base for base in type(value).__mro__ if _name_of(base) in names)
-        nearest = next(bases, None)
-        if nearest is not None:
-            return nearest if _name_of(nearest) == name else None
-        is_alone = isinstance(cls, type) and not rivals
-        return cls if is_alone and fits(value, cls) else None
+    def takes(value: Any) -> bool:
+        if (nearest := nearest_base(value, names)) is not None:
+            return _name_of(nearest) == name
+        return isinstance(cls, type) and not rivals and fits(value, cls)
 
     def validate(value: Any) -> Any:
-        if base_of(value) is None:
+        if not takes(value):
             raise _misfit(value, cls)
         return value
 
     def serialize(value: Any) -> Any:
-        if (base := base_of(value)) is None:
+        if not takes(value):
             raise PydanticSerializationUnexpectedValue(name)
-        return write(value, base)
+        return write(value)
 
     def schema(*_: Any) -> Any:
         serializer = core_schema.plain_serializer_function_ser_schema(serialize)
@@ -56,6 +62,69 @@ def instances_of(cls: Any, rivals: list[Any], write: Callable[[Any, Any], Any]) 
         )
 
     return Annotated[Any, GetPydanticSchema(schema)]
+
+
+def nearest_base(value: Any, names: Collection[str]) -> Any:
+    """Return the first class of a value that has one of the names, or None."""
+    return next((base for base in type(value).__mro__ if _name_of(base) in names), None)
+
+
+def typed_dict(prepared: Any, hint: Any, rivals: list[Any]) -> Any:
+    """Return a type for a `TypedDict` that leaves a dict to a rival with its keys and tags.
+
+    Pydantic would go through all of the dict for each member of the union, at each level.
+    """
+    others = [_test_of_keys(each) for each in rivals if is_typed_dict(class_of(each))]
+    if not others:
+        return prepared
+    is_own = _test_of_keys(hint)
+
+    def is_foreign(value: Any) -> bool:
+        is_misfit = isinstance(value, dict) and not is_own(value)
+        return is_misfit and any(test(value) for test in others)
+
+    def validate(value: Any) -> Any:
+        if is_foreign(value):
+            raise PydanticKnownError("dict_type")
+        return value
+
+    def serialize(value: Any) -> Any:
+        if is_foreign(value):
+            raise PydanticSerializationUnexpectedValue(_name_of(class_of(hint)))
+        return value
+
+    return _filtered(prepared, validate, serialize)
+
+
+def beside_maps(prepared: Any, cls: type, rivals: list[Any]) -> Any:
+    """Return a type with fields that leaves a dict without any of them to a rival map.
+
+    Under `State | dict[str, Any]`, pydantic would send the defaults of `State` for each dict.
+    """
+    maps = [each for each in rivals if is_map(class_of(each))]
+    if not maps:
+        return prepared
+    infos = getattr(cls, "__pydantic_fields__", {}).values()
+    names = {*declared_fields(cls), *(str(info.validation_alias) for info in infos)}
+
+    def validate(value: Any) -> Any:
+        is_unrelated = isinstance(value, dict) and names.isdisjoint(value)
+        if is_unrelated and any(fits(value, each) for each in maps):
+            raise PydanticKnownError("dict_type")
+        return value
+
+    return _filtered(prepared, validate, None)
+
+
+def _test_of_keys(hint: Any) -> Callable[[dict[Any, Any]], bool]:
+    """Return a test of whether a dict has the required keys and the tags of a `TypedDict`."""
+    types = field_types(hint)
+    required = {key for key in types if is_required_key(class_of(hint), key)}
+    tags = [key for key in types if class_of(plain_type(types[key])) is Literal]
+    return lambda value: (
+        value.keys() >= required
+        and all(fits(value[key], types[key]) for key in tags if key in value)
+    )
 
 
 def collection(prepared: Any, cls: type) -> Any:

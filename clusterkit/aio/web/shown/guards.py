@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from pydantic import TypeAdapter
 
 from clusterkit.aio.web.shown.kinds import class_of, is_of_pydantic, is_record
-from clusterkit.aio.web.shown.masks import hidden_by, stricter_fields
+from clusterkit.aio.web.shown.masks import hidden_by, is_excluded, stricter_fields
 from clusterkit.aio.web.shown.refusals import Unshowable
 from clusterkit.annotations.fields import declared_fields, field_types, is_named_tuple
 
@@ -53,7 +53,9 @@ class Guards:
         for name in stricter_fields(own, declared):
             if is_named_tuple(own) or hasattr(own, "__attrs_attrs__"):
                 writer = self._writer_for(field_types(own)[name])
-                data = {name: writer.write(getattr(value, name))}
+                data = {}
+                if not is_excluded(own, name):
+                    data[name] = writer.write(getattr(value, name))
             else:
                 data = self._writer_for(own).field_of(value, name)
             if name not in data:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import typing
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import Enum
 from inspect import Signature
 from types import UnionType
@@ -28,6 +28,11 @@ _MOST_PARTS: Final = 10_000
 def class_of(annotation: Any) -> Any:
     """Return a type without its arguments."""
     return get_origin(annotation) or annotation
+
+
+def identity_of(annotation: Any) -> tuple[int, str]:
+    """Return a key for a type, whose arguments may have no hash."""
+    return id(class_of(annotation)), str(annotation)
 
 
 def is_open(cls: Any) -> bool:
@@ -55,6 +60,11 @@ def is_standard(cls: Any) -> bool:
 def is_container(cls: type) -> bool:
     """Return whether the instances of a class hold other values."""
     return issubclass(cls, Iterable) and not issubclass(cls, str | bytes | Enum)
+
+
+def is_map(cls: Any) -> bool:
+    """Return whether a class is a mapping with any keys, unlike a `TypedDict`."""
+    return isinstance(cls, type) and issubclass(cls, Mapping) and not is_record(cls)
 
 
 def is_plain(annotation: Any) -> bool:
@@ -93,8 +103,7 @@ def parts_of(annotation: Any) -> list[Any]:
     while waiting and len(found) < _MOST_PARTS:
         part = imported(waiting.pop())
         cls = class_of(part)
-        # Not each part has a hash.
-        if (key := (id(cls), str(part))) in found:
+        if (key := identity_of(part)) in found:
             continue
         found[key] = part
         waiting += get_args(part)

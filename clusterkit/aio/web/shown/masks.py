@@ -42,7 +42,7 @@ def stricter_fields(own: type, declared: Any) -> list[str]:
         raise hidden_by(own, "its fields", cls)
     found = []
     for name, hint in field_types(declared).items():
-        if name not in own_types or _EXCLUDED in _masks_on(cls, name):
+        if name not in own_types or is_excluded(cls, name):
             continue
         masks = _masks_on(cls, name) | _masks_in(hint)
         if (_masks_on(own, name) | _masks_in(own_types[name])) - masks:
@@ -52,6 +52,12 @@ def stricter_fields(own: type, declared: Any) -> list[str]:
         elif not masks and _narrows(own_types[name], hint):
             found.append(name)
     return found
+
+
+@lru_cache(maxsize=4096)
+def is_excluded(cls: type, name: str) -> bool:
+    """Return whether a class never shows one of its fields."""
+    return _EXCLUDED in _masks_on(cls, name)
 
 
 def hidden_by(own: type, what: str, declared: type) -> Unshowable:

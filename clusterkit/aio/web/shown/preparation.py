@@ -24,6 +24,7 @@ from clusterkit.aio.web.shown.kinds import (
     COLLECTIONS,
     UNIONS,
     class_of,
+    identity_of,
     is_container,
     is_of_pydantic,
     is_open,
@@ -31,7 +32,7 @@ from clusterkit.aio.web.shown.kinds import (
     is_record,
     is_standard,
 )
-from clusterkit.aio.web.shown.masks import loose_fields
+from clusterkit.aio.web.shown.masks import is_excluded, loose_fields
 from clusterkit.aio.web.shown.stand_ins import annotate, stand_in_for
 from clusterkit.annotations.evaluation import Unknown, imported, is_alias
 from clusterkit.annotations.fields import (
@@ -44,6 +45,7 @@ from clusterkit.annotations.forms import (
     filled,
     is_typed_dict,
     meaning_of,
+    meant_type,
     members_of,
     with_defaults,
 )
@@ -131,13 +133,11 @@ class Preparation:
         return _union_of(types)
 
     def _for_alias(self, hint: Any, rivals: list[Any]) -> Any:
-        if (key := _key_of(hint)) in self._open_aliases:
+        if (key := identity_of(hint)) in self._open_aliases:
             # The alias is inside of itself, so this part gets a call of its own.
-            shown, members = self._shown, _types_in([hint])
+            members = _types_in([hint])
             others = [each for each in rivals if each not in members]
-            return gates.instances_of(
-                object, others, lambda value, _: shown(value, hint)
-            )
+            return gates.instances_of(object, others, lambda v: self._shown(v, hint))
         self._open_aliases.add(key)
         prepared = self.type_for(filled(meaning_of(class_of(hint)), hint), None, rivals)
         self._open_aliases.remove(key)
@@ -150,7 +150,7 @@ class Preparation:
         if is_open(cls):
             return self._by_own_class(object, rivals)
         if is_typed_dict(cls) or fields_of(cls) or _writes_without_fields(cls):
-            return self._for_record(hint, rivals)
+            return gates.beside_maps(self._for_record(hint, rivals), cls, rivals)
         if hasattr(cls, "__get_pydantic_core_schema__") and not is_model(cls):
             return hint
         if issubclass(cls, (Mapping, *COLLECTIONS)) or (
@@ -167,7 +167,7 @@ class Preparation:
         if cls is object and records:
             item = _union_of([*records, Any])
             return gates.instances_of(cls, rivals, partial(self._write_items, item))
-        return gates.instances_of(cls, rivals, lambda value, _: write(value))
+        return gates.instances_of(cls, rivals, write)
 
     def _for_container(self, hint: Any, owner: Any, rivals: list[Any]) -> Any:
         cls, arguments = class_of(hint), get_args(hint)
@@ -194,7 +194,7 @@ class Preparation:
     def _for_record(self, hint: Any, rivals: list[Any]) -> Any:
         cls, check = class_of(hint), None
         if is_typed_dict(cls):
-            return self._stand_in(hint)
+            return gates.typed_dict(self._stand_in(hint), hint, rivals)
         # Older releases of pydantic write a named tuple without its annotations.
         if hasattr(cls, "__attrs_attrs__") or is_named_tuple(cls):
             return gates.instances_of(cls, rivals, partial(self._write_fields, hint))
@@ -208,7 +208,7 @@ class Preparation:
         return gates.record(prepared, cls, restrict, check)
 
     def _stand_in(self, hint: Any) -> Any:
-        if (key := _key_of(hint)) not in self._stand_ins:
+        if (key := identity_of(hint)) not in self._stand_ins:
             stand_in = self._stand_ins[key] = stand_in_for(class_of(hint))
             types = field_types(hint).items()
             annotate(stand_in, {n: self._for_field(each, hint) for n, each in types})
@@ -226,7 +226,7 @@ class Preparation:
 
         return Annotated[prepared, PlainSerializer(write, return_type=Any)]
 
-    def _write_items(self, item: Any, value: Any, _base: type) -> Any:
+    def _write_items(self, item: Any, value: Any) -> Any:
         """Write a value for the `Any` of `Profile | Any`; each `Profile` in it is still one."""
         shown = self._shown
         if isinstance(value, dict):
@@ -235,14 +235,19 @@ class Preparation:
             return [shown(each, item) for each in value]
         return self._write_own(value)
 
-    def _write_fields(self, hint: Any, value: Any, _base: type) -> Any:
+    def _write_fields(self, hint: Any, value: Any) -> Any:
         shown, types = self._shown, field_types(hint)
         if isinstance(value, tuple):
             return [shown(*pair) for pair in zip(value, types.values(), strict=True)]
-        return {name: shown(getattr(value, name), each) for name, each in types.items()}
+        return {
+            name: shown(getattr(value, name), each)
+            for name, each in types.items()
+            if not is_excluded(class_of(hint), name)
+        }
 
-    def _write_unknown(self, hint: Any, value: Any, base: Any) -> Any:
+    def _write_unknown(self, hint: Any, value: Any) -> Any:
         """Write a value as its base that has the name of an unknown type."""
+        base = gates.nearest_base(value, {class_of(hint).__name__})
         base = getattr(base, "__pydantic_generic_metadata__", {}).get("origin") or base
         arguments = get_args(hint)
         return self._shown(value, base[arguments] if arguments else base)
@@ -253,15 +258,10 @@ def _union_of(members: list[Any]) -> Any:
     return union[*members]
 
 
-def _key_of(hint: Any) -> tuple[int, str]:
-    """Return a key for a type, whose arguments may have no hash."""
-    return id(class_of(hint)), str(hint)
-
-
 def _types_in(hints: Iterable[Any]) -> list[Any]:
     """Return the members of some unions, apart from None."""
-    members = (member for hint in hints for member in members_of(imported(hint)))
-    return [imported(member) for member in members if member not in (NoneType, ...)]
+    members = (member for hint in hints for member in members_of(hint, meant_type))
+    return [member for member in members if member not in (NoneType, ...)]
 
 
 def _records_of(hint: Any) -> list[Any]:

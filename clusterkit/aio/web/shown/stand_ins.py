@@ -21,7 +21,10 @@ from clusterkit.annotations.forms import is_typed_dict
 if TYPE_CHECKING:
     from pydantic import GetCoreSchemaHandler
 
-CONFIG: Final = ConfigDict(arbitrary_types_allowed=True, ser_json_bytes="base64")
+CONFIG: Final = ConfigDict(
+    arbitrary_types_allowed=True, ser_json_bytes="base64", validate_by_name=True
+)
+"""The keys of a `TypedDict` are its names, so an optional one would get lost by its alias."""
 
 
 def stand_in_for(cls: Any) -> Any:

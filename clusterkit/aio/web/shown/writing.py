@@ -109,28 +109,28 @@ class Writer:
     def write(self, value: Any) -> Any:
         """Return the data for a value; see `shown`."""
         try:
-            return self._write(value)
+            if self._is_plain and has_no_fields(value):
+                return _by_own_class(value)
+            valid = self.validate(value)
+            try:
+                return self._dump(valid, mode="json", by_alias=True)
+            except ValueError as error:
+                # A second try at each level would take exponential time.
+                if isinstance(error, Unshowable) and error.is_final:
+                    raise
+            return self._dump(_with_valid_fields(valid), mode="json", by_alias=True)
         except Exception as error:  # noqa: BLE001 - a serializer may raise anything
             reason = reason_for(error, self._annotation)
         # Out here, it has no context that quotes the value.
         raise Unshowable(reason, is_final=True)
 
-    def _write(self, value: Any) -> Any:
-        if self._is_plain and has_no_fields(value):
-            return _by_own_class(value)
-        valid = self.validate(value)
-        try:
-            return self._dump(valid, mode="json", by_alias=True)
-        except ValueError as error:
-            # A second try at each level would take exponential time.
-            if isinstance(error, Unshowable) and error.is_final:
-                raise
-        return self._dump(_with_valid_fields(valid), mode="json", by_alias=True)
-
     def validate(self, value: Any, *, by_name: bool | None = None) -> Any:
         """Return a value as the declared type. Pydantic does not look into an instance."""
         validate = self._adapter.validate_python
-        return validate([value], from_attributes=True, by_name=by_name)[0]
+        with suppress(ValidationError):
+            return validate([value], from_attributes=True, by_name=by_name)[0]
+        # A model that is validated again has its fields under their names, not their aliases.
+        return validate([value], from_attributes=True, by_name=True)[0]
 
     def field_of(self, record: Any, name: str) -> Any:
         """Return a dict with one field of a record, behind its mask; empty if it is excluded."""
@@ -164,7 +164,7 @@ def _by_own_class(value: Any) -> Any:
     if cls in LEAVES or isinstance(value, Enum):
         return value
     if declared_fields(cls):
-        return shown(value, cls)
+        return _writer_for(cls).write(value)  # not `shown`: a call less for each level
     if isinstance(value, dict):
         return {key: _by_own_class(item) for key, item in value.items()}
     if isinstance(value, COLLECTIONS):
