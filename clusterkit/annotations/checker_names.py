@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import sys
+from contextlib import suppress
 from functools import lru_cache
 from importlib.util import resolve_name
 from inspect import getsource
@@ -34,24 +35,55 @@ class Definition(NamedTuple):
 
 @lru_cache(maxsize=256)
 def definitions_in(module: ModuleType) -> dict[str, Definition]:
-    """Return what a module defines for type checkers, its imports and its `type` statements."""
+    """Return what a module defines for type checkers, its imports and its `type` statements.
+
+    The first definition of a name counts. `from plans import *` has the name `plans.*`.
+    """
     try:
         body = ast.parse(getsource(module)).body
     except (OSError, SyntaxError, TypeError):  # it has no source
         return {}
-    package = module.__package__
     found: dict[str, Definition] = {}
-    for statement in body:
-        if isinstance(statement, ast.If) and _is_for_checkers(statement.test):
-            for each in statement.body:
-                found.update(_defined_by(each, package))
-        elif type(statement).__name__ in ("ImportFrom", "TypeAlias"):
-            found.update(_defined_by(statement, package))
+    for statement in _read_by_checkers(body, is_hidden=False):
+        for name, definition in _defined_by(statement, module.__package__):
+            found.setdefault(name, definition)
     return found
 
 
-def _is_for_checkers(test: ast.expr) -> bool:
-    return ast.unparse(test).rpartition(".")[2] == "TYPE_CHECKING"
+def _read_by_checkers(body: list[ast.stmt], *, is_hidden: bool) -> Iterator[ast.stmt]:
+    """Yield the statements that a type checker reads, but only the hidden assignments."""
+    for each in body:
+        if isinstance(each, ast.If):
+            holds = _holds(each.test)
+            branches = {True: each.body, False: each.orelse}
+            inside = each.body + each.orelse if holds is None else branches[holds]
+            hides = is_hidden or "TYPE_CHECKING" in ast.unparse(each.test)
+            yield from _read_by_checkers(inside, is_hidden=hides)
+        elif isinstance(each, ast.Try | ast.With):
+            yield from _read_by_checkers(each.body, is_hidden=is_hidden)
+        elif is_hidden or not isinstance(each, ast.Assign | ast.AnnAssign):
+            yield each
+
+
+def _holds(test: ast.expr) -> bool | None:
+    """Return whether a condition holds for a type checker; None if it cannot tell."""
+    match test:
+        case ast.Name("TYPE_CHECKING") | ast.Attribute(_, "TYPE_CHECKING"):
+            return True
+        case ast.UnaryOp(ast.Not(), operand):
+            return None if (holds := _holds(operand)) is None else not holds
+        case ast.BoolOp(kind, operands):
+            decisive, found = isinstance(kind, ast.Or), {*map(_holds, operands)}
+            if decisive in found:
+                return decisive
+            return None if None in found else not decisive
+        case ast.Compare(
+            ast.Attribute(_, "version_info"), [ast.GtE() | ast.Lt() as kind], [version]
+        ):
+            with suppress(TypeError, ValueError):  # it is no tuple of numbers
+                is_newer = sys.version_info >= ast.literal_eval(version)
+                return is_newer is isinstance(kind, ast.GtE)
+    return None
 
 
 def _defined_by(
@@ -69,13 +101,26 @@ def _defined_by(
                 return
             for each in names:
                 full_name = f"{source}.{each.name}"
-                yield each.asname or each.name, Definition(full_name, is_import=True)
+                name = full_name if each.name == "*" else each.asname or each.name
+                yield name, Definition(full_name, is_import=True)
         case (
             ast.Assign([ast.Name(name)], value)
             | ast.AnnAssign(ast.Name(name), _, ast.expr() as value)
             | ast.stmt(name=ast.Name(name), value=value)  # type: ignore[misc]  # `type`
         ):
             yield name, Definition(ast.unparse(value))
+
+
+def definition_of(module: ModuleType, name: str) -> Definition | None:
+    """Return what a module binds a name to, even by `import *`."""
+    definitions = definitions_in(module)
+    if name in definitions:
+        return definitions[name]
+    for source in [each[:-2] for each in definitions if each.endswith(".*")]:
+        names = getattr(sys.modules.get(source), "__dict__", {})
+        if name in names.get("__all__", () if name.startswith("_") else names):
+            return Definition(f"{source}.{name}", is_import=True)
+    return None
 
 
 def loaded(full_name: str) -> Any:

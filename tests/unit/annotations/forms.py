@@ -210,6 +210,17 @@ CHECKER_FORMS = {
     "a renamed import": CheckerForm(
         "plan: 'P'", hidden="from {plans} import Plan as P"
     ),
+    "a star import": CheckerForm("plan: 'Plan'", hidden="from {plans} import *"),
+    **{
+        f"an import {place}": CheckerForm("plan: 'Plan'", hidden="pass", source=source)
+        for place, source in {
+            "under else": f"if not TYPE_CHECKING: pass\nelse: {LOADED}",
+            "under or": f"if TYPE_CHECKING or not T: {LOADED}",
+            "under try": f"try:\n  if TYPE_CHECKING: {LOADED}except ImportError: pass",
+            "for a version": "import sys\nif TYPE_CHECKING:\n"
+            f"  if sys.version_info < (3, 9): Plan = str\n  else: {LOADED}",
+        }.items()
+    },
     "an imported module": CheckerForm("plan: 'p.Plan'", hidden="import {plans} as p"),
     "an alias of an import": CheckerForm(
         "plans: A", IN_LIST, source="A = list['Plan']"
@@ -259,6 +270,13 @@ CHECKER_FORMS = {
     ),
     "a generic actor, inherited twice": GENERIC._replace(
         call=IN_LIST, heirs="class B(Base[list[U]]): ...\nclass Shop(B[Plan]): ..."
+    ),
+    "a generic actor with any number of arguments": GENERIC._replace(
+        parameters="plans: list[T]",
+        call=IN_LIST,
+        source=f"{LOADED}Ts = typing.TypeVarTuple('Ts')",
+        bases="GenServer, Generic[*Ts, T]",
+        heirs="class Shop(Base[int, int, Plan]): ...",
     ),
     "a generic actor in a diamond": GENERIC._replace(
         heirs="class A(Base): ...\nclass B(Base[Plan]): ...\nclass Shop(A, B): ..."

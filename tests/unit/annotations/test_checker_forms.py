@@ -10,7 +10,14 @@ import pytest
 from clusterkit.actors.typecheck.arguments import ArgumentTypes
 from clusterkit.actors.typecheck.from_json import built_arguments
 from clusterkit.wire.values.members import of_arguments, of_fields
-from tests.unit.annotations.forms import ACTOR, CHECKER_FORMS, HEAD, PLANS, CheckerForm
+from tests.unit.annotations.forms import (
+    ACTOR,
+    CHECKER_FORMS,
+    GENERIC,
+    HEAD,
+    PLANS,
+    CheckerForm,
+)
 
 NUMBERS = itertools.count()
 
@@ -104,6 +111,27 @@ def test_a_name_that_no_statement_gives_a_type_stays_plain(load, hidden):
     shop, plans = load(CheckerForm("plan: 'Plan'", hidden=hidden))
     importlib.import_module(plans)
     assert restorer_of(shop) is None
+
+
+OTHER_VARIABLES = {
+    "of a bare base": GENERIC._replace(
+        heirs="class B(Base, Generic[T]): ...\nclass Shop(B[int]): ..."
+    ),
+    "of the method": GENERIC._replace(
+        parameters="plan: U", heirs="class B(Base[U]): ...\nclass Shop(B[int]): ..."
+    ),
+    "of the same name": GENERIC._replace(
+        parameters="plan: V",
+        source="V = TypeVar('T')",
+        heirs="class Shop(Base[int]): ...",
+    ),
+}
+
+
+@pytest.mark.parametrize("form", OTHER_VARIABLES.values(), ids=list(OTHER_VARIABLES))
+def test_a_subclass_gives_no_type_to_another_variable(load, form):
+    shop, _ = load(form)
+    assert ArgumentTypes(shop._clusterkit_handlers["take"]).misfit(["pro"], {}) is None
 
 
 @pytest.mark.skipif(sys.version_info < (3, 12), reason="it has `class Page[T]`")
