@@ -7,7 +7,7 @@ that knows its heir, so that it reads `T` as `Plan`.
 from __future__ import annotations
 
 from copy import copy
-from functools import lru_cache
+from functools import cache
 from typing import Any
 
 from clusterkit.wire.values.annotated_classes import Annotation
@@ -20,7 +20,7 @@ def is_generic(cls: type) -> bool:
     return any(getattr(base, "__parameters__", ()) for base in bases)
 
 
-@lru_cache(maxsize=1024)
+@cache  # programs compare handlers, so a copy is never made again
 def for_heir(declared: Any, heir: type) -> Any:
     """Return the copy of a generic class's handler, feed or public task that an heir has."""
     copied = copy(declared)

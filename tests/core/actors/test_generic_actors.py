@@ -7,7 +7,7 @@ from typing import Generic, TypeVar
 
 import pytest
 
-from clusterkit import GenServer, call, cast, feed, stream
+from clusterkit import DurableEntity, GenServer, call, cast, feed, stream
 from clusterkit.testing import simulated
 
 pytestmark = pytest.mark.usefixtures("own_names")
@@ -45,6 +45,11 @@ class Upgrade:
     note: str
 
 
+@dataclass
+class Count:
+    total: int = 0
+
+
 async def remote(sim, **actors):
     await sim.start("a", actors=actors)
     node = await sim.start("b")
@@ -69,6 +74,24 @@ async def test_each_subclass_has_its_own_type(sim):
             assert repr([each async for each in sent]) == repr([value])
         async with ref.subscribe(heir.latest) as updates:
             assert repr((await anext(updates)).value) == repr([value])
+
+
+def test_the_handler_of_a_subclass_stays_the_same_object():
+    class Mixin(Generic[T]):
+        @call
+        def put(self, value: T) -> None: ...
+
+    class Shop(Mixin[Plan], GenServer): ...
+
+    put = Shop.put
+    for _ in range(1100):
+        assert type("Other", (Mixin,), {}).put is not put
+
+    class Account(Mixin[Plan], DurableEntity[Count], kind="account"): ...
+
+    assert Shop.put is put
+    assert (put.may_be_durable, put.is_durable) == (True, False)
+    assert Account.put.is_durable
 
 
 @once
