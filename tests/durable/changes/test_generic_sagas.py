@@ -1,12 +1,19 @@
-"""A saga gets all members that a type checker reads, unless the previous release has started it."""
+"""A saga gets all members that a type checker reads, unless the previous release has started it.
 
+`python -m tests.durable.changes.test_generic_sagas FOLDER` writes files for a new format.
+The runs in `generic_format1` have the mark `**` of 0.12.0, and those in `generic_format2` `**+`.
+"""
+
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 import trio
 
 from tests.durable.changes.choosers import Buyer, BuyersChoice, Loud
+from tests.durable.kept_stores import main
 from tests.promises import Promise
 from tests.store.nodes import node_with
 
@@ -21,6 +28,14 @@ WAYS = [
     "child",
     "rejection",
 ]
+MEMBERS = [f"{way} Loud.PRO" for way in WAYS]
+PLAIN = [f"{way} {'Loud.PRO' if way == 'direct' else 'pro'}" for way in WAYS]
+SCHEMA = "kept_generic"
+each_kept = pytest.mark.parametrize(
+    ("folder", "bills"),
+    [("generic_format1", PLAIN), ("generic_format2", MEMBERS)],
+    ids=["format1", "format2"],
+)
 
 
 async def begin(url):
@@ -43,7 +58,7 @@ async def finish(url):
 
 async def test_our_run_has_members_in_each_way(sqlite_url):
     await begin(sqlite_url)
-    assert await finish(sqlite_url) == [f"{way} Loud.PRO" for way in WAYS]
+    assert await finish(sqlite_url) == MEMBERS
 
 
 @Promise("old-data-opens")
@@ -54,5 +69,24 @@ async def test_a_run_of_the_previous_release_bills_nothing_again(
     code = f"import sys, trio; sys.path[:0] = {paths}; from {__name__} import begin"
     command = [sys.executable, "-c", f"{code}; trio.run(begin, {str(sqlite_url)!r})"]
     await trio.run_process(command, stdin=subprocess.DEVNULL)
-    due = [f"{way} {'Loud.PRO' if way == 'direct' else 'pro'}" for way in WAYS]
-    assert await finish(sqlite_url) == due
+    assert await finish(sqlite_url) == PLAIN
+
+
+@Promise("old-data-opens")
+@each_kept
+async def test_a_run_in_a_kept_file_bills_nothing_again(sqlite_url, folder, bills):
+    shutil.copy(Path(__file__).parent / folder / "store.db", sqlite_url)
+    assert await finish(sqlite_url) == bills
+
+
+@Promise("old-data-opens")
+@each_kept
+async def test_a_run_in_a_kept_dump_bills_nothing_again(postgres, folder, bills):
+    dump = Path(__file__).parent / folder / "postgres.sql"
+    postgres.execute(f"drop schema if exists {SCHEMA} cascade")
+    postgres.execute(dump.read_text(encoding="utf-8"))
+    assert await finish(f"{postgres.url()}&schema={SCHEMA}") == bills
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], begin, SCHEMA)
