@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from pydantic import GetPydanticSchema
 from pydantic_core import (
-    PydanticKnownError,
     PydanticSerializationUnexpectedValue,
     core_schema,
 )
@@ -69,51 +69,36 @@ def nearest_base(value: Any, names: Collection[str]) -> Any:
     return next((base for base in type(value).__mro__ if _name_of(base) in names), None)
 
 
-def typed_dict(prepared: Any, hint: Any, rivals: list[Any]) -> Any:
-    """Return a type for a `TypedDict` that leaves a dict to a rival with its keys and tags.
+def beside_rivals(prepared: Any, hint: Any, rivals: list[Any]) -> Any:
+    """Return a type with fields that leaves a dict to a rival which has its keys and tags.
 
-    Pydantic would go through all of the dict for each member of the union, at each level.
+    Pydantic would go through all of the dict for each `TypedDict` of a union, at each level.
+    And under `State | dict[str, Any]`, it would send the defaults of `State` for any dict.
     """
-    others = [_test_of_keys(each) for each in rivals if is_typed_dict(class_of(each))]
-    if not others:
-        return prepared
-    is_own = _test_of_keys(hint)
-
-    def is_foreign(value: Any) -> bool:
-        is_misfit = isinstance(value, dict) and not is_own(value)
-        return is_misfit and any(test(value) for test in others)
-
-    def validate(value: Any) -> Any:
-        if is_foreign(value):
-            raise PydanticKnownError("dict_type")
-        return value
-
-    def serialize(value: Any) -> Any:
-        if is_foreign(value):
-            raise PydanticSerializationUnexpectedValue(_name_of(class_of(hint)))
-        return value
-
-    return _filtered(prepared, validate, serialize)
-
-
-def beside_maps(prepared: Any, cls: type, rivals: list[Any]) -> Any:
-    """Return a type with fields that leaves a dict without any of them to a rival map.
-
-    Under `State | dict[str, Any]`, pydantic would send the defaults of `State` for each dict.
-    """
+    cls = class_of(hint)
     maps = [each for each in rivals if is_map(class_of(each))]
-    if not maps:
+    dicts = [each for each in rivals if is_typed_dict(class_of(each))]
+    is_among_dicts = dicts and is_typed_dict(cls)
+    tests = [_test_of_keys(each) for each in (hint, *dicts)] if is_among_dicts else []
+    if not (maps or tests):
         return prepared
     infos = getattr(cls, "__pydantic_fields__", {}).values()
     names = {*declared_fields(cls), *(str(info.validation_alias) for info in infos)}
 
-    def validate(value: Any) -> Any:
-        is_unrelated = isinstance(value, dict) and names.isdisjoint(value)
-        if is_unrelated and any(fits(value, each) for each in maps):
-            raise PydanticKnownError("dict_type")
+    def check(misfit: Callable[[str], Exception], value: Any) -> Any:
+        if not isinstance(value, dict):
+            return value
+        passed = [test(value) for test in tests]
+        is_map_there = names.isdisjoint(value) and any(fits(value, m) for m in maps)
+        if is_map_there or (any(passed) and not passed[0]):
+            raise misfit(cls.__name__)
         return value
 
-    return _filtered(prepared, validate, None)
+    return _filtered(
+        prepared,
+        partial(check, ValueError),
+        partial(check, PydanticSerializationUnexpectedValue),
+    )
 
 
 def _test_of_keys(hint: Any) -> Callable[[dict[Any, Any]], bool]:

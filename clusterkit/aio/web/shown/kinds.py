@@ -57,14 +57,15 @@ def is_standard(cls: Any) -> bool:
     return package in sys.stdlib_module_names and not is_record(cls)
 
 
-def is_container(cls: type) -> bool:
-    """Return whether the instances of a class hold other values."""
-    return issubclass(cls, Iterable) and not issubclass(cls, str | bytes | Enum)
+def is_container(cls: Any) -> bool:
+    """Return whether the instances of a class hold other values, and have no fields."""
+    is_iterable = isinstance(cls, type) and issubclass(cls, Iterable)
+    return is_iterable and not (issubclass(cls, str | bytes | Enum) or is_record(cls))
 
 
 def is_map(cls: Any) -> bool:
     """Return whether a class is a mapping with any keys, unlike a `TypedDict`."""
-    return isinstance(cls, type) and issubclass(cls, Mapping) and not is_record(cls)
+    return is_container(cls) and issubclass(cls, Mapping)
 
 
 def is_plain(annotation: Any) -> bool:

@@ -84,13 +84,9 @@ def loose_fields(cls: type) -> dict[str, Any]:
 def _is_loose(part: Any) -> bool:
     if class_of(part) in UNIONS:
         classes = [class_of(each) for each in members_of(part) if each is not NoneType]
-        has_container = any(_is_container_type(cls) for cls in classes)
+        has_container = any(map(is_container, classes))
         return len(classes) > 1 and has_container and bool(records_in(part))
     return isinstance(part, TypeVar) or hasattr(class_of(part), "__attrs_attrs__")
-
-
-def _is_container_type(part: Any) -> bool:
-    return isinstance(part, type) and is_container(part) and not is_record(part)
 
 
 def _narrows(own: Any, declared: Any) -> bool:
@@ -98,7 +94,7 @@ def _narrows(own: Any, declared: Any) -> bool:
     if own == declared or not records_in(own):
         return False
     return any(
-        _is_container_type(part) or any(map(is_open, members_of(part)))
+        is_container(part) or any(map(is_open, members_of(part)))
         for part in parts_of(declared)
     )
 

@@ -26,6 +26,7 @@ from clusterkit.aio.web.shown.kinds import (
     class_of,
     identity_of,
     is_container,
+    is_map,
     is_of_pydantic,
     is_open,
     is_plain,
@@ -150,7 +151,7 @@ class Preparation:
         if is_open(cls):
             return self._by_own_class(object, rivals)
         if is_typed_dict(cls) or fields_of(cls) or _writes_without_fields(cls):
-            return gates.beside_maps(self._for_record(hint, rivals), cls, rivals)
+            return gates.beside_rivals(self._for_record(hint, rivals), hint, rivals)
         if hasattr(cls, "__get_pydantic_core_schema__") and not is_model(cls):
             return hint
         if issubclass(cls, (Mapping, *COLLECTIONS)) or (
@@ -194,7 +195,7 @@ class Preparation:
     def _for_record(self, hint: Any, rivals: list[Any]) -> Any:
         cls, check = class_of(hint), None
         if is_typed_dict(cls):
-            return gates.typed_dict(self._stand_in(hint), hint, rivals)
+            return self._stand_in(hint)
         # Older releases of pydantic write a named tuple without its annotations.
         if hasattr(cls, "__attrs_attrs__") or is_named_tuple(cls):
             return gates.instances_of(cls, rivals, partial(self._write_fields, hint))
@@ -218,21 +219,19 @@ class Preparation:
         prepared = self.type_for(hint, owner, [])
         if is_typed_dict(class_of(owner)) or not is_plain(hint):
             return prepared
-        shown = self._shown
 
         # Nothing has validated a dataclass, so a field of `str` may well hold None.
         def write(value: Any) -> Any:
-            return value if type(value) in LEAVES else shown(value, hint)
+            return value if type(value) in LEAVES else self._shown(value, hint)
 
         return Annotated[prepared, PlainSerializer(write, return_type=Any)]
 
     def _write_items(self, item: Any, value: Any) -> Any:
         """Write a value for the `Any` of `Profile | Any`; each `Profile` in it is still one."""
-        shown = self._shown
         if isinstance(value, dict):
-            return {key: shown(each, item) for key, each in value.items()}
+            return {key: self._shown(each, item) for key, each in value.items()}
         if isinstance(value, COLLECTIONS) and not is_record(type(value)):
-            return [shown(each, item) for each in value]
+            return [self._shown(each, item) for each in value]
         return self._write_own(value)
 
     def _write_fields(self, hint: Any, value: Any) -> Any:
@@ -277,9 +276,7 @@ def _rivals_of_items(cls: type, rivals: list[Any]) -> list[Any]:
     items = [
         item
         for rival in rivals
-        if isinstance(other := class_of(rival), type)
-        and is_container(other)
-        and issubclass(other, Mapping) == issubclass(cls, Mapping)
+        if is_container(other := class_of(rival)) and is_map(other) == is_map(cls)
         for item in _types_in(get_args(rival))
     ]
     return [item for item in items if not (is_plain(item) or is_open(item))]
