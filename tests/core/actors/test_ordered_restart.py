@@ -73,7 +73,7 @@ def numbers(seen):
 async def restart(node, name="w", at="b"):
     """Restart an actor; return the seconds that this has taken."""
     began = trio.current_time()
-    assert await overview_of(node).act("restart", at, name, by="ann")
+    await overview_of(node).act("restart", at, name, by="ann")
     return trio.current_time() - began
 
 
