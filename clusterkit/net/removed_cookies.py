@@ -1,8 +1,9 @@
 """Ends a connection whose cookie has been removed.
 
-The connection first stays open until none of its calls is open, for at most `drain_timeout`.
-So a peer that has no other cookie still gets its answers. Then it is closed, as if the network
-had broken it. A peer with a current cookie dials again and *resumes* (see `link.py`), so its
+The connection first stays open until the calls that were open at the removal are answered, and
+this end waits for no answer, for at most `drain_timeout`. So a peer that has no other cookie
+still gets its answers. Then the connection is closed, as if the network had broken it.
+A peer with a current cookie dials again and *resumes* (see `link.py`), so its
 calls, casts, streams and monitors go on, however long they take.
 
 A client resumes only if both ends have offered that; see `Peer.offer_resume`. A tool such as
@@ -17,6 +18,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 import trio
+
+from clusterkit.wire.messages import CALL, CALL_ID, KIND
 
 if TYPE_CHECKING:
     from clusterkit.net.client_peer import ClientPeer
@@ -73,12 +76,14 @@ async def _end_connection(
     def must_wait() -> bool:
         earliest, latest = turn if peer.resumes else (0.0, kernel.config.drain_timeout)
         waited = trio.current_time() - began
-        is_ready = waited >= earliest and _loses_nothing(peer, connection)
-        return waited < latest and not is_ready
+        is_needed = not earlier.are_answered() or peer.dependents > peer.standing
+        may_end = peer.resumes or _is_quiet(peer, connection)
+        return waited < latest and (waited < earliest or is_needed or not may_end)
 
     if not is_due():
         return
     began, outgoing = trio.current_time(), peer.conversations.outgoing
+    earlier = _EarlierCalls(peer)
     peer.offer_resume()
     offer_number = outgoing.sent + len(peer.outbox.control)
     while is_due() and must_wait():  # noqa: ASYNC110 - an event would cost each call
@@ -93,11 +98,25 @@ async def _end_connection(
     connection.detach(REASON)
 
 
-def _loses_nothing(peer: Link | ClientPeer, connection: Connection) -> bool:
-    """Return whether the connection can end now, even if the peer never comes back."""
-    has_calls = (
-        len(peer.open_calls) > peer.served_streams or peer.dependents > peer.standing
-    )
-    has_unsent = len(peer.outbox) > 0 or peer.conversations.outgoing.unacked > 0
-    is_quiet = trio.current_time() - connection.session.active >= QUIET
-    return not (has_calls or has_unsent) and (peer.resumes or is_quiet)
+class _EarlierCalls:
+    """The calls that a peer had open at the removal. Its later calls delay nothing."""
+
+    def __init__(self, peer: Link | ClientPeer) -> None:
+        self._peer = peer
+        self._open = [call for call in peer.open_calls.values() if call[KIND] == CALL]
+        self._last_answer = 0  # the highest number that one of their answers may have
+        self._has_queued = True
+
+    def are_answered(self) -> bool:
+        """Return whether the peer has acknowledged all their answers."""
+        peer, outgoing = self._peer, self._peer.conversations.outgoing
+        if self._has_queued:
+            self._open = [c for c in self._open if peer.open_calls.get(c[CALL_ID]) is c]
+            self._has_queued = bool(self._open) or len(peer.outbox) > 0
+            self._last_answer = outgoing.sent
+        return not self._has_queued and outgoing.acked >= self._last_answer
+
+
+def _is_quiet(peer: Link | ClientPeer, connection: Connection) -> bool:
+    has_calls = len(peer.open_calls) > peer.served_streams
+    return not has_calls and trio.current_time() - connection.session.active >= QUIET

@@ -103,7 +103,7 @@ class Keyring:
         Guarantees:
             When this method returns, new sessions need one of the new cookies. At each
             moment there is a valid cookie. A connection that was opened with a removed
-            cookie ends when none of its calls is open, and at the latest a second after
+            cookie ends when its open calls have finished, and at the latest a second after
             `drain_timeout`. A node or client with a current cookie then reconnects, and
             its calls, casts and streams go on.
 

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from contextlib import suppress
 from functools import partial
 from itertools import count
 
@@ -122,6 +123,25 @@ async def test_a_call_that_never_ends_does_not_keep_the_connection(sim, connecte
             await trio.sleep(LIMIT)
             assert not caller.kernel.is_connected("a")
         await until(lambda: not node.kernel.clients)
+
+    await connected(sim, use)
+
+
+@once
+async def test_later_calls_do_not_keep_the_connection(sim, connected):
+    async def use(node, caller):
+        async def keep_calling():
+            with suppress(NodeDown):
+                while True:
+                    await caller.call("counter@a", "finish", 0.02)
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(3):
+                nursery.start_soon(keep_calling)
+            await trio.sleep(1)
+            await rotate(node)
+            await trio.sleep(0.2)
+            assert not caller.kernel.is_connected("a")
 
     await connected(sim, use)
 
