@@ -7,7 +7,6 @@ from clusterkit import DurableEntity, Entity, StatefulEntity, call, cast, stream
 from clusterkit.errors import NewerState, RemoteFault
 from clusterkit.testing import simulated
 from tests.promises import Promise
-from tests.sim.rings import until
 
 from .saves import STORE
 
@@ -156,11 +155,13 @@ async def test_a_handler_that_meets_a_newer_state_elsewhere_runs_once(sim):
 
 
 @once
-async def test_waiting_casts_neither_busy_the_last_host_nor_vanish_unseen(sim, caplog):
+async def test_waiting_casts_neither_keep_the_last_host_busy_nor_end_with_it(sim):
     deploy = await mid_deploy(sim)
     await deploy.web.cast("trail/k", "put", 1)
     await trio.sleep(30)
     [counts] = deploy.old.statistics().entities
     assert counts.crashed < 45
     await sim.stop("old")
-    await until(lambda: "dropped" in caplog.text or "undelivered" in caplog.text)
+    await deploy.start("new")
+    await trio.sleep(5)  # the cast has gone back to its sender
+    assert await deploy.web.call("trail/k", "add", 2) == [0, 1, 2]

@@ -93,6 +93,7 @@ async def test_no_cast_is_lost_if_the_upgraded_host_restarts(tmp_path, postgres_
             await hosts.end("a")
             await fleet.drive(client, "b")
             await fleet.start("a", 2)
+            await fleet.drive(client, "a", "b")
             await hosts.end("b")
             await fleet.drive(client, "a")
             await fleet.check(client)
