@@ -70,7 +70,8 @@ async def _hand_over(activation: StatefulActivation) -> bool:
     if not (activation.is_running and activation.is_foreign()):
         return False
     values, save = activation.give_up_state()
-    transfer = Transfer(activation.name, [*values], [], save and save.for_transfer())
+    unsaved = None if save is None else save.for_transfer()
+    transfer = Transfer(activation.name, [*values], [], unsaved)
     size = sum(map(len, values)) + len((save and save.data) or b"")
     answer: object = WAIT
     try:
