@@ -5,9 +5,8 @@ import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
-from contextlib import suppress
 from functools import partial
 from itertools import count
 
