@@ -110,8 +110,7 @@ class Constants:
         """
         for key in filter(self._seen.__contains__, map(id, parts)):
             part, other, contents = self._seen[key]
-            if other != entity and contents != (now := _contents(part)):
-                self._seen[key] = part, other, now
+            if other != entity and contents != _contents(part):
                 paths = (p for p, each in mutables(state, "state") if each is part)
                 place = f"{other} has had in its state" if other else "a constant"
                 if key in self.places:
