@@ -57,7 +57,8 @@ class Schedule:
     outage: float = 0.0
 
 
-def draw(seed):
+def draw(seed, *, only_moves=False):
+    """Return the schedule of a seed; with `only_moves`, without timers and outages."""
     rng, family = Random(seed), FAMILIES[seed % len(FAMILIES)]
     moves = MOVES + OVERLAPPING_MOVES * 2 if family == "overlap" else MOVES
     schedule = Schedule(
@@ -75,7 +76,7 @@ def draw(seed):
     )
     if family == "backlog":
         schedule = with_backlog(schedule, rng)
-    return with_timers_and_outages(schedule, rng)
+    return schedule if only_moves else with_timers_and_outages(schedule, rng)
 
 
 def with_timers_and_outages(schedule, rng):

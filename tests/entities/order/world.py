@@ -334,9 +334,9 @@ class World:
         await self.sim.stop(self.hosts.pop())
 
 
-def play(seed):
+def play(seed, *, only_moves=False):
     """Return the violations of a seed, its counts, and a text that explains them."""
-    schedule, worlds = draw(seed), []
+    schedule, worlds = draw(seed, only_moves=only_moves), []
 
     async def main(sim):
         worlds.append(World(sim, schedule))
