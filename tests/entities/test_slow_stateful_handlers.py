@@ -122,6 +122,19 @@ def shop(base):
         def note(self, text):
             self.state.notes[:] = [text]
 
+        @cast
+        def follow_up(self, text):
+            self.state.notes[:] = [
+                self.state.notes[0][:2] + self.state.notes[0][-1] + text
+            ]
+
+        @call
+        async def bank_at_the_rescue(self):
+            self.state.cash -= 30
+            while self._clusterkit_process.stored._lock is None:  # no save has begun
+                await sleep(0.0005)
+            self.state.banked += 30
+
         @call(read_only=True)
         def get(self):
             return self.state
@@ -310,10 +323,11 @@ async def test_a_move_between_running_hosts_waits_for_a_slow_handler(sim, store)
     assert await ref.call(cls.get) == Till(70, 30, ["answered"])
 
 
+@stores
 @once
-async def test_a_handler_that_ends_after_the_handover_fails(sim):
+async def test_a_handler_that_ends_after_the_handover_fails(sim, store):
     cls = shop(StatefulEntity)
-    old = await sim.start("old", entities=[cls])
+    old = await sim.start("old", entities=[cls], store=store)
     mine = old.entity(cls, "k").within(60)
     await mine.call(cls.note, "answered")
 
@@ -323,9 +337,57 @@ async def test_a_handler_that_ends_after_the_handover_fails(sim):
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(bank)
-        ref = await second_host(sim, cls, None, old)
+        ref = await second_host(sim, cls, store, old)
         await old.gossip.leave()
     assert await ref.call(cls.get) == Till(notes=["answered"])
+
+
+@Promise("slow-handler-loses-no-state")
+@once
+async def test_a_handler_that_ends_during_the_last_save_fails(sim):
+    cls = shop(StatefulEntity)
+    old = await sim.start("old", entities=[cls], store=STORE)
+    mine = old.entity(cls, "k").within(60)
+    await mine.call(cls.note, "answered")
+
+    async def bank():
+        with pytest.raises(ClusterError, match="could not wait"):
+            await mine.call(cls.bank_at_the_rescue)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(bank)
+        await trio.sleep(0.01)
+        await old.shutdown(timeout=1)  # before any background save
+    ref = (await sim.restart("old")).entity(cls, "k").within(60)
+    assert await ref.call(cls.get) == Till(notes=["answered"])
+
+
+@Promise("slow-handler-loses-no-state")
+@stores
+@pytest.mark.parametrize("size", [2, 12_000], ids=["small", "one in a message"])
+@once
+async def test_a_leaving_host_passes_on_what_is_queued(sim, store, size):
+    cls, notes = shop(StatefulEntity), ["a" * size, "b" * size]
+    options = {"entities": [cls], "store": store, "config": SMALL}
+    old = await sim.start("old", **options)
+    mine, seen = old.entity(cls, "k").within(60), []
+    await mine.call(cls.note, notes[0])
+    await mine.cast(cls.bank, 30, crashes=False)
+    await mine.cast(cls.follow_up, notes[1])
+    await mine.cast(cls.follow_up, "c")
+    new = await sim.start("new", seeds=[old.address], **options)
+    await sim.converged()
+    await trio.sleep(1)
+
+    async def read():
+        seen.append(await new.entity(cls, "k").within(60).call(cls.get))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read)
+        await old.gossip.leave()
+    await trio.sleep(30)
+    await read()
+    assert seen == 2 * [Till(notes=["aabc"])]
 
 
 SMALL = Config(max_message=20_000)
