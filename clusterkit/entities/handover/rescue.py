@@ -125,7 +125,7 @@ async def _give(
     activation: Activation, values: tuple[bytes, ...], save: LastSave | None
 ) -> bool:
     """Send a state and the oldest casts to the next host; return whether it takes them."""
-    unsaved = save and save.for_transfer()
+    unsaved = None if save is None else save.for_transfer()
     size = sum(map(len, values)) + len((save and save.data) or b"")
     while activation.is_foreign() and (node := activation.destination()):
         is_ending = activation.runtime.ending is not None
