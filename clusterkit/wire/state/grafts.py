@@ -54,7 +54,7 @@ def grafted(  # noqa: C901 - one branch for each kind of container
     elif isinstance(live, set | frozenset):  # its items have no places
         if is_own and not any(stays.get(id(item)) for item in live):
             value = _refilled(live, fresh)
-    elif declared_fields(type(live)):
+    elif declared_fields(live.__class__):
         _graft_fields(graft, value, live, fresh)
     elif not verdict:  # what it holds cannot be replaced separately
         value = fresh
@@ -82,7 +82,7 @@ def _refilled(live: set[Any] | frozenset[Any], fresh: Any) -> Any:
 
 
 def _graft_fields(graft: Callable[..., Any], value: Any, live: Any, fresh: Any) -> None:
-    names = [*declared_fields(type(live))]
+    names = [*declared_fields(live.__class__)]
     names.sort(key=lambda name: type(getattr(live, name)) not in CONTAINERS)
     for name in names:
         item = graft(getattr(live, name), getattr(fresh, name))
