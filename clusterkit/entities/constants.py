@@ -52,7 +52,7 @@ _seen: Final[WeakKeyDictionary[object, dict[int, tuple[object, str, list[Any]]]]
 entity that has last put it into a state, unless it is a constant, and its contents."""
 
 
-class Constants:
+class KindConstants:
     """The constants of a kind on one host, with what a `partial` gives to each entity.
 
     Create it before the kind's first entity runs, because later the modules may hold parts of

@@ -13,9 +13,8 @@ import pytest
 import trio
 
 from tests.durable.hosts import environment
+from tests.durable.roster.new_hosts import Poll, until_rows
 from tests.durable.roster.real_hosts import PATIENT, Site
-from tests.durable.roster.test_hosts_on_postgres import until_rows
-from tests.durable.roster.test_saved_kinds import Poll
 from tests.promises import Promise
 from tests.store.nodes import node_with
 

@@ -6,28 +6,17 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import Config, DurableEntity, Entity, StatefulEntity, call, cast
+from clusterkit import Config, DurableEntity, Entity, call
 from clusterkit.durable.enum_upgrade import is_upgrade
 from clusterkit.durable.roster.roster import running_here
 from clusterkit.testing import simulated
 from tests.durable.roster import starts
 from tests.durable.roster.apps import STORE, WRONG_COOKIE, Exports, Idler, once
 from tests.durable.roster.jobs import Model
-from tests.durable.roster.test_starts import PLANS, together
+from tests.durable.roster.new_hosts import PLANS, Poll, together
 from tests.promises import Promise
 from tests.sim.rings import members
 from tests.waiting import eventually
-
-
-class Poll(StatefulEntity[int], kind="poll"):
-    @call
-    def vote(self, votes: int = 1) -> int:
-        self.state += votes
-        return self.state
-
-    @cast
-    async def think(self, seconds: float) -> None:
-        await trio.sleep(seconds)
 
 
 class DumpedPoll(Entity, kind="poll"):

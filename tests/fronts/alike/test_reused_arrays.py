@@ -7,8 +7,8 @@ import pytest
 
 from clusterkit import GenServer, Stream, call, cast, feed, stream
 from tests.durable.diaries import once
+from tests.fronts.alike.keepers import BY_NAME, on_each_front, run_on_node
 from tests.fronts.alike.kinds import read_only
-from tests.fronts.alike.test_later_changes import BY_NAME, on_each_front, run_on_node
 from tests.fronts.tour.fronts import until
 
 

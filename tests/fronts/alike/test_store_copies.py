@@ -7,7 +7,7 @@ import pytest
 from pydantic import BaseModel, PrivateAttr, SecretStr
 
 from clusterkit import register
-from tests.fronts.alike.test_later_changes import on_each_front, run_on_node
+from tests.fronts.alike.keepers import on_each_front, run_on_node
 
 
 class Customer(BaseModel):
