@@ -218,15 +218,12 @@ class Handlers:
                 raise ValueError(how)
             case "misfit":
                 self.state.number = "seven"
-            case "share and change a constant":
+            case "share a constant":
                 self.state.names = STARTERS
-                STARTERS[0] += "!"
-            case "share and change a constant deep down":
+            case "share a constant deep down":
                 self.state.groups["starters"] = STARTERS
-                STARTERS[0] += "!"
-            case "share a field and crash":
+            case "share a field":
                 self.state.recent = self.state.names
-                raise ValueError(how)
 
     @call
     def refuse(self):

@@ -202,5 +202,7 @@ class Conditions:
 
 def _undo(turn: Turn) -> bool:
     """Undo a turn, and return whether it had changed anything."""
-    had_effects = turn.has_effects or turn.deleted is not None
-    return dispatch.undo(turn) or had_effects
+    state = turn.activation.kept
+    value, had_effects = state.value, turn.has_effects or turn.deleted is not None
+    dispatch.undo(turn)
+    return had_effects or state.value is not value
