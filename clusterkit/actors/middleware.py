@@ -79,7 +79,7 @@ class Middleware:
 
     **Entities.** An entity is loaded and started before `incoming` sees its first message.
     `incoming` also sees the internal calls `_locate`, before a stream, and `_remind`, for a
-    reminder. Do not refuse them.
+    reminder. `_locate` may also be a cast, which starts a moved entity. Do not refuse them.
 
     **Durable entities.** `incoming` sees each try of a call, even a try that is answered
     from a stored result. Its `yield` ends with the handler, and the commit may still fail

@@ -41,8 +41,8 @@ class StatefulEntity(Entity, Generic[S]):
     any value. Assigning None to a state of the type `S | None` deletes it.
 
     The state is encoded after each message, except after a call with `read_only=True`. If it
-    does not fit its type, the entity crashes. After any crash of a handler, the next instance has the state
-    as it was last encoded.
+    does not fit its type, or outgrows `Config.max_message` less 1 KiB, the entity crashes.
+    After any crash of a handler, the next instance has the state as it was last encoded.
 
     The encoding takes time in proportion to the size of the state. For a large, busy state,
     subclass `Entity`, and write `dump` and `load`.

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.cluster.services.host_directory import STORE
+from clusterkit.cluster.services.host_directory import FILE, STORE
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -20,9 +20,6 @@ if TYPE_CHECKING:
     from clusterkit.store.database import Database
 
 logger = logging.getLogger("clusterkit.store")
-
-FILE: Final = "_file"
-"""The suffix that follows `STORE` in the name of the second announcement."""
 
 MAX_REPORTED: Final = 100
 """Most other stores that a node logs an error for."""

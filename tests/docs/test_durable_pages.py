@@ -71,7 +71,7 @@ async def test_entity_becomes_durable(sim, load):
     await release(sim, OldCart, ("ann", "put", {"tea": 3}))
 
     await release(sim, cart, ("ann", "put", {"items": {"milk": 1}}))
-    with pytest.raises(RemoteFault, match="DecodeError"):
+    with pytest.raises(NewerState, match="typed state"):
         await release(sim, OldCart, ("ann", "put", {}))
 
 

@@ -43,9 +43,9 @@ FAILURES = {
     "delete and reject": "Rejected",
     "crash": "RemoteFault",
     "misfit": "RemoteFault",
-    "share a constant": "RemoteFault",
-    "share a constant deep down": "RemoteFault",
-    "share a field": "RemoteFault",
+    "share and change a constant": "RemoteFault",
+    "share and change a constant deep down": "RemoteFault",
+    "share a field and crash": "RemoteFault",
 }
 STEPS = [" change", " copy", " echo", " nap", " refuse", "+signed"]
 """How the ids of the rows of a waiting saga end."""
@@ -415,6 +415,8 @@ class Player:
         spoil(answer)
         await self._settle()
         self._expect("the store", self._rows(), self.model.rows())
+        if verb == "fail":  # a handler that changes the constant has failed for that
+            STARTERS[0] = STARTERS[0].rstrip("!")
         self._expect("the module's constant", STARTERS, ["inbox"])
         for watched, watcher in self.watchers.items():
             await self._follow(watched, watcher)
@@ -587,7 +589,7 @@ def in_simulator(steps, seed=0):
 
 
 def mended(steps):
-    """Return the steps for a real node, which does not look for shared objects.
+    """Return the steps for a real node, which does not look for changed constants.
 
     The simulator has had to refuse those turns, so here they fail for another reason.
     """

@@ -218,12 +218,15 @@ class Handlers:
                 raise ValueError(how)
             case "misfit":
                 self.state.number = "seven"
-            case "share a constant":
+            case "share and change a constant":
                 self.state.names = STARTERS
-            case "share a constant deep down":
+                STARTERS[0] += "!"
+            case "share and change a constant deep down":
                 self.state.groups["starters"] = STARTERS
-            case "share a field":
+                STARTERS[0] += "!"
+            case "share a field and crash":
                 self.state.recent = self.state.names
+                raise ValueError(how)
 
     @call
     def refuse(self):

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from clusterkit import DurableEntity, call
-from clusterkit.errors import DecodeError, RemoteFault
+from clusterkit.errors import DecodeError
 from clusterkit.wire.state.row import StateCodec
 from tests.waiting import eventually
 
@@ -73,12 +73,16 @@ async def test_a_load_encodes_once(sim):
 
 
 @once
-async def test_a_simulation_still_knows_the_parts_of_a_loaded_state(sim):
+async def test_a_loaded_state_shares_no_part_with_another_entity(sim):
     lent = []
     node, ann = await stored_library(sim, partial(Library, lent))
+    bob = node.entity(Library, "bob")
     await ann.call(Library.lend)
-    with pytest.raises(RemoteFault, match=r"as state\.books of library/ann"):
-        await node.entity(Library, "bob").call(Library.borrow)
+    await bob.call(Library.borrow)
+    await bob.call(Library.add, "Ulysses")
+    for library in ann, bob:
+        await library.call(Library.lend)
+    assert lent == [["Emma"], ["Emma", "Ulysses"]]
 
 
 @once

@@ -168,7 +168,9 @@ async def test_the_last_host_takes_its_keys_back_without_the_store(sim):
 async def test_it_gives_nothing_to_a_host_that_would_lose_changes(sim, other):
     [a] = await form(sim, "a", entities={"cart": Cart}, store=STORE)
     store = {"another store": "other.db", "no store": None}.get(other, STORE)
-    await sim.start("b", entities={"cart": Cart}, store=store, seeds=[a.address])
+    b = await sim.start("b", entities={"cart": Cart}, store=store)
+    await trio.sleep(1)  # only a start compares the stores
+    await b.gossip.meet(a.address)
     await trio.sleep(1)
     await cart(a, key_at(a, "a")).call(Cart.add, 1)
     sim.store(STORE).down("a")

@@ -9,7 +9,7 @@ import trio
 
 from clusterkit import DurableEntity, Entity, StatefulEntity, call
 from clusterkit.entities.saving.autosave import INTERVAL
-from clusterkit.errors import RemoteFault
+from clusterkit.errors import NewerState, RemoteFault
 from clusterkit.testing import simulated
 
 from .saves import STORE
@@ -80,15 +80,18 @@ async def test_fields_are_added_removed_and_migrated(sim, store):
 
 @stores
 @pytest.mark.parametrize(
-    ("names", "number", "error"), [("points", 2, "migrate"), ("score", 1, "version 2")]
+    ("names", "number", "error", "text"),
+    [("points", 2, RemoteFault, "migrate"), ("score", 1, NewerState, "version 2")],
 )
 @once
-async def test_a_class_that_cannot_read_it_keeps_it(sim, store, names, number, error):
+async def test_a_class_that_cannot_read_it_keeps_it(
+    sim, store, names, number, error, text
+):
     deploy = Deploys(sim, store)
     await deploy(release("score", 2))
     await deploy.call("replace", {"score": 3})
     await deploy(release(names, number))
-    with pytest.raises(RemoteFault, match=error):
+    with pytest.raises(error, match=text):
         await deploy.call("get")
     await deploy(release("score", 2))
     assert await deploy.call("get") == {"score": 3}
@@ -144,7 +147,7 @@ async def test_a_dump_is_version_0_and_has_no_rollback(sim, store):
     assert await deploy.call("get") == {"score": 3}
     await deploy.call("update", {"score": 4})
     await deploy(Dumping)
-    with pytest.raises(RemoteFault, match="DecodeError"):
+    with pytest.raises(NewerState, match="typed state of version 1"):
         await deploy.call("put", 5)
     await deploy(new)
     assert await deploy.call("get") == {"score": 4}

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import Callable, Collection, Mapping
 
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.durable.roster.others import OtherHosts
@@ -31,15 +31,23 @@ TICK: Final = 0.1
 class ExpectedHosts:
     """Tracks which earlier hosts may be running entities, unknown to this host.
 
+    Args:
+        identity: Returns this host's own row.
+
     Attributes:
         keys: The keys of their rows.
     """
 
     def __init__(
-        self, host: EntityHost, gossip: GossipRing, others: OtherHosts
+        self,
+        host: EntityHost,
+        gossip: GossipRing,
+        others: OtherHosts,
+        identity: Callable[[], HostRow],
     ) -> None:
         self.keys: set[str] = set()
         self._host, self._gossip, self._others = host, gossip, others
+        self._identity = identity
         self._earlier: Mapping[str, HostRow] | None = None
 
     def __repr__(self) -> str:
@@ -77,7 +85,7 @@ class ExpectedHosts:
             return False
         if self._gossip.is_member(row.name) and not directory.is_gone(row.name):
             return True
-        shared = row.tasks.keys() & self._host.kind_waits.guarded
+        shared = self._identity().shared_kinds(row)
         return bool(shared - self._kinds_of_met_workers())
 
     def _kinds_of_met_workers(self) -> set[str]:
@@ -85,11 +93,13 @@ class ExpectedHosts:
 
         Such a host has met the others, so a listed host that its ring lacks is dead or a stray.
         Its row must have answered, since a member may merely have the name of a dead host.
+        For a saved kind, a host shows that it has met the others by no longer asking.
         """
         seen, others = self._host.directory.seen, self._others.by_key
-        return {
-            kind
-            for key, row in (self._earlier or {}).items()
-            if row.name in seen and key in others and others[key].has_answered
-            for kind in row.works
-        }
+        kinds: set[str] = set()
+        for key, row in (self._earlier or {}).items():
+            if row.name in seen and key in others and others[key].has_answered:
+                kinds.update(row.works)
+                if row.has_enlisted and not others[key].row.asks:
+                    kinds.update(row.saves)
+        return kinds

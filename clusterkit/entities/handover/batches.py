@@ -74,16 +74,11 @@ class BatchItem:
 
 
 class BatchSender:
-    """Queues the items for each other host, and sends them in batches.
-
-    Attributes:
-        starts: Limits the calls that start moved entities, which no batch carries.
-    """
+    """Queues the items for each other host, and sends them in batches."""
 
     def __init__(self, runtime: Runtime, directory: HostDirectory) -> None:
         self._runtime = runtime
         self._directory = directory
-        self.starts = trio.CapacityLimiter(runtime.config.inbound_calls // 4 or 1)
         self._queues: dict[tuple[str, str], deque[BatchItem]] = {}
         # Random, so that no receipt from before a restart matches a new batch.
         self._numbers = count(runtime.kernel.rng.getrandbits(48))

@@ -202,7 +202,5 @@ class Conditions:
 
 def _undo(turn: Turn) -> bool:
     """Undo a turn, and return whether it had changed anything."""
-    state = turn.activation.kept
-    value, had_effects = state.value, turn.has_effects or turn.deleted is not None
-    dispatch.undo(turn)
-    return had_effects or state.value is not value
+    had_effects = turn.has_effects or turn.deleted is not None
+    return dispatch.undo(turn) or had_effects

@@ -21,6 +21,7 @@ from clusterkit.wire.state.schema import (
     Schema,
     Unsupported,
     WithParts,
+    list_holder,
     redacted,
     shown,
     too_deep,
@@ -80,6 +81,7 @@ class Converted(Schema):
             self.json_types = self._content.resolved().json_types
 
     def write(self, value: Any, levels: int, unknown: Unknown) -> str:
+        listed = len(unknown.parts) if type(unknown) is WithParts else None
         try:
             text = self._content.write(self._take(value), levels, unknown)
             plain = flagged_plain_of(bytes_of(text))
@@ -96,8 +98,8 @@ class Converted(Schema):
             raise self.mismatch(value)
         if again != text or _differ(back, value):
             raise Mismatch(f"this {self.name} would load as another value")
-        if type(unknown) is WithParts and is_mutable(self.types[0]):
-            unknown.parts.append(value)
+        if listed is not None:
+            list_holder(value, unknown, -1 if is_mutable(self.types[0]) else listed)
         return text
 
     def read(self, plain: Any, context: ReadContext) -> Any:

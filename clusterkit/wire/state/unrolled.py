@@ -39,6 +39,12 @@ _FIELD: Final = """
 
 _LISTING: Final = "if type(unknown) is WithParts: unknown.parts.append(value)"
 
+# A frozen instance is listed only if it holds mutable data.
+_COUNTING: Final = "listed = len(unknown.parts) if type(unknown) is WithParts else -1"
+_HOLDER: Final = (
+    "if listed >= 0 and len(unknown.parts) > listed: unknown.parts.append(value)"
+)
+
 _FUNCTIONS: Final = """
 def write(value, levels, unknown):
     values = {attributes}values_of(value)
@@ -49,8 +55,11 @@ def write(value, levels, unknown):
     except KeyError:
         is_usual = False
     if not is_usual or (unknown and id(value) in unknown):
-        return write_any(value, levels, unknown)
+        text = write_any(value, levels, unknown)
+        {holder}
+        return text
     {given}{writes}
+    {holder}
     return f"{{{{{members}}}}}"
 
 def read(values, context):
@@ -107,7 +116,8 @@ def unrolled(
         make = f"own = (value := new(cls)).__dict__{for_each('; own[name#] = item#')}"
     source = _FUNCTIONS.format(
         attributes="value.__dict__ if type(value) is cls else " * is_in_dict,
-        listing=_LISTING * is_mutable(cls),
+        listing=_LISTING if is_mutable(cls) else _COUNTING,
+        holder=_HOLDER * (not is_mutable(cls)),
         given="given = value.__pydantic_fields_set__" * is_model(cls),
         unset="if context.has_flags: mark_unset(value, values)" * is_model(cls),
         fetch=for_each("item# = values[name#]; ") or "pass",

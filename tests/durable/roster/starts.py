@@ -2,7 +2,8 @@
 
 Each seed draws a `Plan`. Some old hosts may have run, and have stopped or died; one may live on.
 Then two to five hosts start. Callers place orders and read them at any ready host, also in its
-first moment. Each plan is played in three `WAYS`. To play the seeds 0 to 199, or to tell one story:
+first moment. They also vote in polls, which are saved but not durable.
+Each plan is played in three `WAYS`. To play the seeds 0 to 199, or to tell one story:
 
     python -m tests.durable.roster.starts store 0 200
     python -m tests.durable.roster.starts seeds 17
@@ -18,8 +19,17 @@ from random import Random
 
 import trio
 
-from clusterkit import Config, DurableEntity, GenServer, TaskRun, call, cast, saga
-from clusterkit.errors import ClusterError
+from clusterkit import (
+    Config,
+    DurableEntity,
+    GenServer,
+    StatefulEntity,
+    TaskRun,
+    call,
+    cast,
+    saga,
+)
+from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.testing import simulate
 from tests.durable.roster import settling
 from tests.durable.roster.apps import STORE
@@ -61,6 +71,7 @@ class Plan:
         delay: That of the network.
         latency: That of the store.
         has_new_seeds: Whether both seeds are new hosts, even if an old host lives on.
+        kinds: What the hosts run: orders with "tasks", polls that are "saved", or "both".
     """
 
     seed: int
@@ -76,6 +87,7 @@ class Plan:
     delay: float = 0.001
     latency: float = 0.001
     has_new_seeds: bool = False
+    kinds: str = "tasks"
 
     @classmethod
     def drawn(cls, seed):
@@ -101,6 +113,7 @@ class Plan:
             delay=rng.choice((0.001, 0.001, 0.02)),
             latency=rng.choice((0.001, 0.001, 0.02, 0.1, 0.2)),
             has_new_seeds=rng.random() < 0.7,
+            kinds=rng.choice(("tasks", "tasks", "saved", "both")),
         )
 
     @property
@@ -118,6 +131,7 @@ class StartsWorld:
         ready: Since when each running host is ready.
         placed: The keys of the orders whose callers have an answer.
         charged: The host on which each order's step has begun.
+        votes: The answers that each poll has given, which are its counts.
         heard: The sender and the receiver of each channel message.
         must_hear: The pairs that have to be among those, each with its kind of violation.
     """
@@ -129,6 +143,9 @@ class StartsWorld:
         self.heard, self.must_hear = set(), {}
         self._rng, self._order = sim.generator("callers"), _order_class(self)
         self._seeds, self._starting = [], 0
+        self.votes = {key: [] for key in "abcd" if plan.kinds != "tasks"}
+        self._classes = {"order": self._order} if plan.kinds != "saved" else {}
+        self._classes |= {"poll": _Poll} if self.votes else {}
 
     def tell(self, text):
         self.story.append(f"{self.sim.now:8.3f} {text}")
@@ -186,7 +203,7 @@ class StartsWorld:
         return [f"{letter}{n}" for n in range(count)]
 
     async def _start(self, name, init):
-        options = {"entities": [self._order], "store": STORE, "disk": self.plan.disk}
+        options = {"entities": self._classes, "store": STORE, "disk": self.plan.disk}
         if self.way == "seeds":
             address = self.sim.network.address
             options["seeds"] = [f"{one}@{address(one)}:7022" for one in self._seeds]
@@ -204,6 +221,8 @@ class StartsWorld:
         self._starting -= 1
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._send_first_message, node)
+            for key in self.votes:
+                nursery.start_soon(self._vote, name, key)
             for key in self.placed[-3:]:
                 nursery.start_soon(self._call, name, key, self._order.status)
 
@@ -227,7 +246,9 @@ class StartsWorld:
 
     async def _place_orders(self, nursery):
         while self._starting or self.sim.now < max(self.ready.values()) + BUSY:
-            if self.ready:
+            for key in self.votes if self.ready else ():
+                nursery.start_soon(self._vote, self._any_host(), key)
+            if self.ready and "order" in self._classes:
                 self.counts["orders"] += 1
                 nursery.start_soon(self._shop, str(self.counts["orders"]))
             await trio.sleep(0.6)
@@ -238,6 +259,25 @@ class StartsWorld:
         for pause in 0.05, 0.15, 0.8:
             await trio.sleep(pause)
             await self._call(self._any_host(), key, self._order.status)
+
+    async def _vote(self, name, key):
+        self.counts["votes"] += 1
+        try:
+            count = (
+                await self.sim.nodes[name]
+                .entity(_Poll, key)
+                .within(30)
+                .call(_Poll.vote)
+            )
+        except ClusterError as error:
+            # Only a durable call is repeated if the survivor has sent it to a dead host.
+            has_dead_members = self.plan.has_survivor and self.plan.end != "stop"
+            if not (has_dead_members and isinstance(error, NodeDown)):
+                self.fail("calls", f"a vote on {name} in poll {key} fails: {error!r}")
+            return
+        if count in self.votes[key]:
+            self.fail("lost", f"poll {key} counts to {count} again, for {name}")
+        self.votes[key].append(count)
 
     def _any_host(self):
         return self._rng.choice(sorted(self.ready))
@@ -263,7 +303,10 @@ class StartsWorld:
 
     def _complaints(self):
         nodes = self.sim.nodes
-        kinds, hung = {name: {"order"} for name in nodes}, {*self.placed} - self.ended
+        kinds, hung = (
+            {name: {*self._classes} for name in nodes},
+            {*self.placed} - self.ended,
+        )
         found = {
             "progress": hung and f"the orders {sorted(hung)} do not end",
             "meet": settling.hosts_apart(nodes, kinds, lambda _: "one group"),
@@ -312,6 +355,13 @@ class _Model(GenServer):
     @cast
     async def hear(self, message) -> None:
         self.heard.add((message.value, self.node.name))
+
+
+class _Poll(StatefulEntity[int], kind="poll"):
+    @call
+    def vote(self) -> int:
+        self.state += 1
+        return self.state
 
 
 def _order_class(world):

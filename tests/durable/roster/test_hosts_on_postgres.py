@@ -6,8 +6,8 @@ import trio
 from clusterkit import Config, create_cluster
 from clusterkit.store.database import Database
 from clusterkit.store.engine import READS
-from clusterkit.store.host_rows import read_hosts
 from tests.durable.roster.apps import WRONG_COOKIE, Exports
+from tests.durable.roster.new_hosts import until_rows
 from tests.entities.reminders.alarms import logged
 from tests.promises import Promise
 from tests.sim.rings import members
@@ -20,16 +20,6 @@ PATIENT = Config(store_timeout=30, dead_after=30)
 def host(name, app, url, cookie="test"):
     options = {"entities": [app.cls], "store": url, "config": PATIENT}
     return create_cluster(name, port=0, cookie=cookie, **options)
-
-
-async def until_rows(node, condition):
-    """Wait for a condition on the listed hosts by name."""
-    with trio.fail_after(60):
-        while True:
-            rows = await node.store.database().transact(read_hosts)
-            if condition({listed.row.name: listed for listed in rows.values()}):
-                return
-            await trio.sleep(0.05)
 
 
 @pytest.fixture

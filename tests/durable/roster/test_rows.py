@@ -46,6 +46,7 @@ async def test_the_rows_of_format_1_are_read_and_written_alike(database):
         False,
         [],
         [],
+        {},
     )
     assert (b.ring, b.works, b.asks) == ("green", [], True)
     assert [wait[:4] for wait in b.waits] == [
@@ -69,6 +70,7 @@ async def test_unknown_fields_and_unreadable_rows_are_ignored(database):
         {"address": "z@unix:/z"},
         {"tasks": []},
         {"works": ["z"]},
+        {"saves": ["z"]},
     )
     texts = (json.dumps(fields | each) for each in unfit)
     for n, text in enumerate(["", "[]", "{}", "7", '{"waits": 1}', *texts]):

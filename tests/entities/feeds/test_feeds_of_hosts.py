@@ -149,7 +149,7 @@ async def test_a_change_by_another_node_reaches_the_watchers(sim, cls, is_idle):
         idle = 1 if is_idle else 1000
 
     _, ref = await board(sim, Watched)
-    rival = await sim.start("rival", entities=[cls], store=STORE)
+    rival = await sim.start("rival", entities=[cls], store=STORE, ring="rivals")
     async with ref.subscribe(cls.lines) as updates:
         assert await seen(updates, 3) == [[]]
         await rival.entity(cls, "k").call(cls.pay, "elsewhere")

@@ -2,9 +2,22 @@
 
 from __future__ import annotations
 
+from math import inf
+
 import trio
 
-from clusterkit import DurableEntity, Entity, Middleware, aio, call, cast, task
+from clusterkit import (
+    DurableEntity,
+    Entity,
+    Middleware,
+    StatefulEntity,
+    aio,
+    call,
+    cast,
+    task,
+)
+
+TICK = 1.0
 
 
 def door_class(schedule, history, stalls):
@@ -12,6 +25,15 @@ def door_class(schedule, history, stalls):
 
     class Handlers:
         mailbox = schedule.mailbox
+        idle = inf
+
+        async def init(self):
+            if schedule.has_timers:
+                self.send_after(TICK, None)
+
+        async def handle_info(self, _):
+            history.ticked_at[self.key] = trio.current_time()
+            self.send_after(TICK, None)
 
         async def note(self, sender, number):
             history.handled[sender, self.key].append(number)
@@ -43,8 +65,19 @@ def door_class(schedule, history, stalls):
         async def ask(self, sender, number):
             await self.note(sender, number)
 
+    class Stateful(Handlers, StatefulEntity[int], kind="door"):
+        @cast
+        async def put(self, sender, number):
+            self.state += 1
+            await self.note(sender, number)
+
+        @call
+        async def ask(self, sender, number):
+            await self.note(sender, number)
+
     class WithTask(Plain, kind="door"):
         async def init(self):
+            await super().init()
             await self.work.start()
 
         @task(grace=0.7)
@@ -56,7 +89,12 @@ def door_class(schedule, history, stalls):
         async def export(self):
             await trio.sleep(0.6)
 
-    by_name = {"durable": Durable, "task": WithTask, "concurrent": Concurrent}
+    by_name = {
+        "durable": Durable,
+        "stateful": Stateful,
+        "task": WithTask,
+        "concurrent": Concurrent,
+    }
     return by_name.get(schedule.entities, Plain)
 
 

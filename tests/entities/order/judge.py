@@ -11,6 +11,7 @@ PROMISES = {
     "overtaken": [Promise("order-survives-move")],
     "lost": [Promise("move-loses-nothing")],
     "twice": [Promise("cast-is-handled")],
+    "silent": [Promise("timer-survives-move")],
     "failed": STRICTER,
     "leak": STRICTER,
 }
@@ -22,12 +23,15 @@ class History:
     Attributes:
         accepted: By flow, the numbers of the accepted casts and of the answered calls.
         handled: By flow, the numbers in the order in which their handlers began.
+        ticked_at: By key, when its timer has last fired.
+        silent: The keys whose timers no longer fire at the end.
         errors: What the senders got, unless the world had given cause for it.
         leaks: What the nodes still keep for a move at the end.
     """
 
     def __init__(self):
         self.accepted, self.handled = defaultdict(list), defaultdict(list)
+        self.ticked_at, self.silent = {}, []
         self.errors, self.leaks = [], []
 
     def missing(self):
@@ -55,5 +59,7 @@ def violations_of(history, schedule):
             found.append((overtaken, f"{flow} has handled in a row {late[:5]}"))
         if twice := [n for n, times in Counter(numbers).items() if times > 1]:
             found.append(("twice", f"{flow}: {twice[:5]}"))
+    if not all_stop:
+        found += [("silent", key) for key in history.silent]
     found += [("failed", text) for text in history.errors]
     return found + [("leak", text) for text in history.leaks]

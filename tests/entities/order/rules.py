@@ -35,7 +35,7 @@ class Rule:
     def violations(self, seed):
         with pytest.MonkeyPatch.context() as patch:
             self.switch_off(patch)
-            return world.play(seed)[0]
+            return world.play(seed, only_moves=True)[0]
 
     def first_failure(self, seeds):
         """Return the first seed of the family that loses a cast or the order; else None."""

@@ -1,4 +1,4 @@
-"""Draws a cluster, a load and a series of graceful moves. Nothing fails in a schedule.
+"""Draws a cluster, a load and a series of graceful moves. Only the store may fail.
 
 | family | its moves |
 |---|---|
@@ -35,6 +35,8 @@ class Schedule:
         backlog: The casts that wait for a stalled handler when a move begins.
         stall: The seconds of that handler.
         window: The `window_records` of the backlog's sender. If small, casts stay in its outbox.
+        has_timers: Whether each entity has a timer. Some of them then get only one message.
+        outage: The seconds for which the store is down, from just before each move.
     """
 
     seed: int
@@ -51,9 +53,12 @@ class Schedule:
     backlog: int = 0
     stall: float = 0.0
     window: int = 4096
+    has_timers: bool = False
+    outage: float = 0.0
 
 
-def draw(seed):
+def draw(seed, *, only_moves=False):
+    """Return the schedule of a seed; with `only_moves`, without timers and outages."""
     rng, family = Random(seed), FAMILIES[seed % len(FAMILIES)]
     moves = MOVES + OVERLAPPING_MOVES * 2 if family == "overlap" else MOVES
     schedule = Schedule(
@@ -69,7 +74,21 @@ def draw(seed):
         way=rng.choice(WAYS),
         has_middleware=rng.random() < 0.25,
     )
-    return with_backlog(schedule, rng) if family == "backlog" else schedule
+    if family == "backlog":
+        schedule = with_backlog(schedule, rng)
+    return schedule if only_moves else with_timers_and_outages(schedule, rng)
+
+
+def with_timers_and_outages(schedule, rng):
+    entities = schedule.entities
+    if entities in ("plain", "stored") and rng.random() < 0.4:
+        entities = "stateful"
+    return replace(
+        schedule,
+        entities=entities,
+        has_timers=rng.random() < 0.5,
+        outage=0.0 if entities == "plain" else rng.choice([0, 0, 0, 0.5, 3]),
+    )
 
 
 def with_backlog(schedule, rng):

@@ -13,7 +13,7 @@ def test_a_history_fails_without_a_rule(name):
     rule = RULES[name]
     seed = rule.first_failure(range(rule.seed, rule.seed + 200))
     assert seed is not None
-    assert not world.play(seed)[0]
+    assert not world.play(seed, only_moves=True)[0]
 
 
 @pytest.mark.parametrize("name", SCENES)

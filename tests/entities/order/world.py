@@ -13,19 +13,29 @@ import sys
 from contextlib import suppress
 from functools import partial
 from itertools import count
+from math import inf
 
 import trio
 
 from clusterkit import Config, create_client
-from clusterkit.errors import ClusterError, MailboxFull, NodeDown
+from clusterkit.errors import ClusterError, MailboxFull, NodeDown, StoreDown
+from clusterkit.runtime.faults import cause_type
 from clusterkit.testing import simulate
 from tests.durable.world import play_seeds
-from tests.entities.order.actors import AsyncioRelay, DurableRelay, Idle, door_class
+from tests.entities.order.actors import (
+    TICK,
+    AsyncioRelay,
+    DurableRelay,
+    Idle,
+    door_class,
+)
 from tests.entities.order.judge import History, violations_of
 from tests.entities.order.schedule import draw
 from tests.promises import STRICT
 
 KEYS = [f"k{n}" for n in range(5)]
+QUIET_KEYS = [f"quiet{n}" for n in range(4)]
+"""Only their timers start these entities after a move."""
 STORE = "db"
 
 
@@ -42,6 +52,7 @@ class World:
         self.senders = {}  # by host
         self.stopping, self.ended = set(), set()  # senders
         self.busy, self.is_over = trio.Event(), False  # senders rest between two moves
+        self.store_is_back_at = -inf
 
     async def run(self):
         await self.start_cluster()
@@ -66,6 +77,8 @@ class World:
             self.is_over = True
             self.busy.set()
         await self.until_handled()
+        if self.schedule.has_timers:
+            await self.note_silent_keys()
         if STRICT:
             self.note_leaks()
 
@@ -79,6 +92,9 @@ class World:
         for _ in range(self.schedule.hosts):
             await self.start_host()
         await trio.sleep(2)
+        if self.schedule.has_timers:
+            for key in QUIET_KEYS:
+                await self.deliver(self.web, "call", key, "web", 0)
 
     async def begin_load(self):
         self.busy.set()
@@ -88,6 +104,20 @@ class World:
             for key in KEYS[:2]:
                 self.nursery.start_soon(self.pile_up, key)
             await trio.sleep(0.1)
+        if self.schedule.outage:
+            await self.until_store_is_back()
+            self.store_is_back_at = trio.current_time() + self.schedule.outage
+            self.sim.store(STORE).down()
+            self.nursery.start_soon(self.end_outage)
+
+    async def end_outage(self):
+        await trio.sleep_until(self.store_is_back_at)
+        self.sim.store(STORE).up()
+
+    async def until_store_is_back(self):
+        """Wait for the end of an outage, since no host can start during one."""
+        if trio.current_time() <= self.store_is_back_at:
+            await trio.sleep_until(self.store_is_back_at + 0.01)
 
     async def let_move_end(self):
         await trio.sleep(0.7 + self.schedule.stall)
@@ -99,6 +129,13 @@ class World:
             await trio.sleep(1)
             if not self.history.missing():
                 return
+
+    async def note_silent_keys(self):
+        self.history.ticked_at.clear()
+        with trio.move_on_after(20):
+            while not {*QUIET_KEYS} <= {*self.history.ticked_at}:
+                await trio.sleep(TICK)
+        self.history.silent = sorted({*QUIET_KEYS} - {*self.history.ticked_at})
 
     def note_leaks(self):
         for node in self.sim.nodes.values():
@@ -152,6 +189,8 @@ class World:
         return self.schedule.mailbox < max(1000, 2 * self.schedule.backlog)
 
     def has_cause(self, name, error):
+        if self.schedule.outage and cause_type(error) == StoreDown.__name__:
+            return True
         is_away = name in self.stopping or self.schedule.family == "overlap"
         return is_away and isinstance(error, NodeDown)
 
@@ -199,6 +238,7 @@ class World:
                 self.sim.delay(name, other, seconds)
 
     async def start_host(self):
+        await self.until_store_is_back()
         self.slow_down(name := next(self.names), self.machines)
         self.machines.append(name)
         await self.sim.start(
@@ -224,6 +264,7 @@ class World:
         await self.sim.stop(host)
 
     async def start_again(self, host):
+        await self.until_store_is_back()
         await self.sim.restart(host)
         self.enlist(host)
 
@@ -293,9 +334,9 @@ class World:
         await self.sim.stop(self.hosts.pop())
 
 
-def play(seed):
+def play(seed, *, only_moves=False):
     """Return the violations of a seed, its counts, and a text that explains them."""
-    schedule, worlds = draw(seed), []
+    schedule, worlds = draw(seed, only_moves=only_moves), []
 
     async def main(sim):
         worlds.append(World(sim, schedule))

@@ -17,8 +17,8 @@ from clusterkit.actors.display.values import shown
 from clusterkit.actors.typecheck.annotations import compile_test
 from clusterkit.actors.typecheck.from_json import _built
 from clusterkit.aio.web import shown as for_browsers
-from clusterkit.durable import shared_objects
 from clusterkit.durable.answers.digest import _Canonical
+from clusterkit.entities import constants
 from clusterkit.node.commands.json_values import json_value
 from clusterkit.sagas.steps.try_copies import TryCopies
 from clusterkit.wire.codec import Codec
@@ -169,7 +169,7 @@ def copies_for_a_step(shape, value):
 
 @walk()
 def search_for_shared_objects(_, value):
-    return lambda: [*shared_objects._mutables(value, "state")]
+    return lambda: [*constants.mutables(value, "state")]
 
 
 @walk()

@@ -1,0 +1,116 @@
+"""A deploy raises `version` on real hosts, and an upgraded host restarts in the middle."""
+
+from itertools import count
+
+import trio
+
+from tests.durable.hosts import ROOT, Hosts, until_hosted_by
+from tests.promises import Promise
+
+CARS = """
+from math import inf
+from pathlib import Path
+from clusterkit import DurableEntity, StatefulEntity, call, cast
+
+class Handlers:
+    @cast
+    def put(self, number):
+        self.state.append(number)
+
+    @call(read_only=True)
+    def read(self):
+        return self.state
+
+class Car1(Handlers, StatefulEntity[list[int]]): pass
+class Car2(Handlers, StatefulEntity[list[int]], version=2): pass
+class Van1(Handlers, DurableEntity[list[int]]): pass
+class Van2(Handlers, DurableEntity[list[int]], version=2): pass
+
+class Clock(StatefulEntity[int]):
+    idle = inf
+
+    def init(self):
+        self.run_every(0.1, self.tick)
+
+    def tick(self):
+        Path(f"{self.key}.on.{self.node.name}").touch()
+
+    @call
+    def wind(self):
+        pass
+"""
+
+KEYS = [f"k{n}" for n in range(12)]
+NAMES = [f"{kind}/{key}" for kind in ("car", "van") for key in KEYS]
+
+
+class Fleet:
+    """Hosts of the cars, and a client that casts to them."""
+
+    def __init__(self, hosts, folder):
+        (folder / "cars.py").write_text(CARS)
+        self.hosts, self.folder, self.numbers = hosts, folder, count()
+
+    async def start(self, name, version, package=ROOT):
+        kinds = f"car=cars:Car{version}", f"van=cars:Van{version}", "clock=cars:Clock"
+        await self.hosts.start(name, *kinds, package=package)
+
+    async def drive(self, client, *names):
+        """Cast to each entity once these hosts own the keys, and see each clock tick."""
+        await until_hosted_by(client, "car", KEYS, names)
+        for _ in range(3):
+            number = next(self.numbers)
+            for name in NAMES:
+                await client.cast(name, "put", number)
+        for file in self.folder.glob("*.on.*"):
+            file.unlink()
+        with trio.fail_after(60):
+            while not all(self.has_ticked(client, key) for key in KEYS):
+                await trio.sleep(0.05)
+
+    def has_ticked(self, client, key):
+        return (self.folder / f"{key}.on.{client.owner(key, kind='clock').id}").exists()
+
+    async def wind(self, client):
+        for key in KEYS:
+            await client.call(f"clock/{key}", "wind", timeout=60)
+
+    async def check(self, client):
+        sent = [*range(next(self.numbers))]
+        for name in NAMES:
+            assert await client.call(name, "read", timeout=60) == sent, name
+
+
+@Promise("messages-wait-for-newer-host", "timer-survives-move")
+async def test_no_cast_is_lost_if_the_upgraded_host_restarts(tmp_path, postgres_url):
+    with Hosts(tmp_path, postgres_url) as hosts:
+        fleet = Fleet(hosts, tmp_path)
+        await fleet.start("a", 2)
+        await fleet.start("b", 1)
+        async with hosts.client() as client:
+            await fleet.wind(client)
+            await fleet.drive(client, "a", "b")
+            await hosts.end("a")
+            await fleet.drive(client, "b")
+            await fleet.start("a", 2)
+            await fleet.drive(client, "a", "b")
+            await hosts.end("b")
+            await fleet.drive(client, "a")
+            await fleet.check(client)
+    assert "cast_dropped" not in (tmp_path / "b.log").read_text()
+
+
+@Promise("neighbouring-releases-cooperate")
+async def test_entities_with_timers_move_to_and_from_the_previous_release(
+    tmp_path, postgres_url, previous_release
+):
+    with Hosts(tmp_path, postgres_url) as hosts:
+        fleet = Fleet(hosts, tmp_path)
+        await fleet.start("a", 1)
+        async with hosts.client() as client:
+            await fleet.wind(client)
+            await fleet.start("b", 1, previous_release)
+            await fleet.drive(client, "a", "b")
+            await hosts.end("b")
+            await fleet.drive(client, "a")
+            await fleet.check(client)

@@ -1,0 +1,368 @@
+"""A typed state shares no mutable object, and keeps those that the entity itself holds.
+
+The product reads reference counts, which differ between versions of Python.
+"""
+
+import asyncio  # noqa: TID251 - entities of both fronts
+import logging
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cache
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+import clusterkit
+from clusterkit import Rejected, aio, call, stream, task
+from clusterkit.errors import RemoteFault
+from clusterkit.testing import simulated
+from clusterkit.wire.state.row import EntityState
+
+once = simulated(seeds=[0])
+
+
+@dataclass
+class DeskJob:
+    name: str
+    count: int = 0
+
+
+@dataclass(frozen=True)
+class DeskPlan:
+    extras: list[str] = field(default_factory=list)
+
+
+@dataclass
+class DeskState:
+    current: DeskJob | None = None
+    jobs: list[DeskJob] = field(default_factory=list)
+    tags: list[str] = field(default_factory=list)
+    plan: DeskPlan = field(default_factory=DeskPlan)
+
+
+TAGS, FREE, LOADED = ["new"], DeskPlan(["new"]), {}
+SOURCES = ["constant", "cached", "loaded", "frozen"]
+
+
+@cache
+def cached_tags():
+    return ["new"]
+
+
+@pytest.fixture(autouse=True)
+def _fresh_sources():
+    TAGS[:] = FREE.extras[:] = ["new"]
+    LOADED.clear()
+    cached_tags.cache_clear()
+
+
+def assign(state, source):
+    if source == "frozen":
+        state.plan = FREE
+    elif source == "loaded":
+        state.tags = LOADED.setdefault("tags", ["new"])
+    else:
+        state.tags = TAGS if source == "constant" else cached_tags()
+    return state.tags
+
+
+def are_sources_unchanged():
+    return TAGS == FREE.extras == cached_tags() == LOADED.get("tags", TAGS) == ["new"]
+
+
+def office_class(base, sleep):
+    class Office(base[DeskState], kind="office"):
+        def init(self):
+            self.index = {job.name: job for job in self.state.jobs}
+
+        @call
+        def assign(self, source):
+            return assign(self.state, source)
+
+        @call
+        async def assign_slowly(self, source):
+            await sleep(0.1)
+            return assign(self.state, source)
+
+        @call
+        def spoil(self, source):
+            assign(self.state, source).append("spoilt")
+
+        @call
+        def extend(self):
+            self.state.tags.append("admin")
+            self.state.plan.extras.append("admin")
+
+        @call
+        async def add(self, name: str):
+            self.index[name] = job = DeskJob(name)
+            self.state.jobs.append(job)
+            return job
+
+        @call
+        def store(self, job: DeskJob):
+            self.state.jobs.append(job)
+
+        @call
+        def select(self, name):
+            self.state.current = self.index[name]
+
+        @call
+        def count(self, name):
+            self.index[name].count += 1
+
+        @call
+        def refuse(self):
+            jobs = self.state.jobs
+            raise Rejected(f"{len(jobs)} jobs")
+
+        @call
+        def get(self) -> DeskState:
+            return self.state
+
+        @call
+        async def get_slowly(self) -> list[DeskJob]:
+            await sleep(0.1)
+            return [*self.state.jobs]
+
+        @call
+        async def begin(self, source):
+            await self.work.start(source)
+
+        @task
+        async def work(self, run, source):
+            async with run.turn():
+                self.state.jobs.append(job := DeskJob("report"))
+                if source:
+                    assign(self.state, source)
+            await sleep(5)
+            async with run.turn():
+                job.count += 1
+
+    return Office
+
+
+@pytest.fixture(params=[clusterkit, aio], ids=["trio", "asyncio"])
+def front(request):
+    module = request.param
+    sleep = asyncio.sleep if module is aio else trio.sleep
+    return SimpleNamespace(module=module, sleep=sleep)
+
+
+@pytest.fixture(params=["StatefulEntity", "DurableEntity"])
+def cls(request, front):
+    return office_class(getattr(front.module, request.param), front.sleep)
+
+
+@pytest.fixture
+def stateful(front):
+    return office_class(front.module.StatefulEntity, front.sleep)
+
+
+async def office(sim, cls):
+    node = await sim.start("a", entities=[cls], store="offices.db")
+    return node.entity(cls, "ann").within(60)
+
+
+@once
+async def test_an_outside_object_is_copied(sim, cls):
+    ann = await office(sim, cls)
+    for source in SOURCES:
+        for handler in cls.assign, cls.assign_slowly:
+            await ann.call(handler, source)
+            await ann.call(cls.extend)
+            assert are_sources_unchanged(), source
+
+
+@once
+async def test_a_task_keeps_its_job_and_no_outside_object(sim, cls):
+    ann = await office(sim, cls)
+    for source in SOURCES:
+        await ann.call(cls.begin, source)
+        await trio.sleep(1)
+        await ann.call(cls.extend)
+        await ann.call(cls.assign, source)
+        await ann.call(cls.extend)
+        assert are_sources_unchanged(), source
+        await trio.sleep(5)
+    assert (await ann.call(cls.get)).jobs == [DeskJob("report", 1)] * len(SOURCES)
+
+
+@once
+async def test_a_concurrent_handler_keeps_its_job_and_no_outside_object(
+    sim, stateful, front
+):
+    class Busy(stateful, kind="office"):
+        @call(concurrent=True)
+        async def hold(self, source):
+            self.state.jobs.append(job := DeskJob("report"))
+            await front.sleep(0.5)
+            assign(self.state, source)
+            await front.sleep(5)
+            job.count += 1
+
+        @call(concurrent=True)
+        async def assign_beside(self, source):
+            return assign(self.state, source)
+
+        @call
+        async def hold_in_turn(self):
+            self.state.jobs.append(job := DeskJob("report"))
+            await front.sleep(6)
+            job.count += 1
+
+    ann = await office(sim, Busy)
+    for source in SOURCES:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ann.call, Busy.hold, source)
+            await trio.sleep(1)
+            await ann.call(Busy.extend)
+            for handler in Busy.assign, Busy.assign_slowly, Busy.assign_beside:
+                await ann.call(handler, source)
+                await ann.call(Busy.extend)
+                assert are_sources_unchanged(), source
+            await ann.call(Busy.hold_in_turn)
+    assert (await ann.call(Busy.get)).jobs == [DeskJob("report", 1)] * 2 * len(SOURCES)
+
+
+@once
+async def test_a_stream_and_a_task_keep_the_parts_that_they_have_got(
+    sim, stateful, front
+):
+    class Lending(stateful, kind="office"):
+        @stream
+        async def follow(self):
+            tags = self.state.tags
+            for tag in "abc":
+                yield tag
+                await front.sleep(1)
+                tags.append(tag)
+
+        @call
+        async def lend(self):
+            self.state.jobs.append(job := DeskJob("report"))
+            await self.finish.start(job)
+
+        @task
+        async def finish(self, run, job):
+            await front.sleep(1)
+            async with run.turn():
+                job.count += 1
+
+    ann = await office(sim, Lending)
+    await ann.call(Lending.lend)
+    async with ann.stream(Lending.follow) as tags:
+        async for _ in tags:
+            await ann.call(Lending.select, (await ann.call(Lending.add, "x")).name)
+    desk = await ann.call(Lending.get)
+    assert (desk.tags, desk.jobs[0]) == (["a", "b", "c"], DeskJob("report", 1))
+
+
+@once
+async def test_a_task_of_asyncio_keeps_the_part_that_it_holds(sim):
+    class Loose(office_class(aio.StatefulEntity, asyncio.sleep), kind="office"):
+        @call
+        async def spawn(self):
+            async def finish(job):
+                await asyncio.sleep(1)
+                job.count += 1
+
+            self.state.jobs.append(job := DeskJob("report"))
+            asyncio.create_task(finish(job))  # noqa: RUF006 - as programs do
+
+    ann = await office(sim, Loose)
+    await ann.call(Loose.spawn)
+    await ann.call(Loose.assign, "loaded")
+    await ann.call(Loose.extend)
+    await trio.sleep(2)
+    assert (await ann.call(Loose.get)).jobs == [DeskJob("report", 1)]
+    assert are_sources_unchanged()
+
+
+@once
+async def test_a_durable_task_gets_no_part_of_the_state_as_its_argument(sim):
+    class Printer(clusterkit.DurableEntity[DeskState], kind="office"):
+        @call
+        async def submit(self, job: DeskJob):
+            self.state.jobs.append(job)
+            await self.work.start(job)
+
+        @task
+        async def work(self, run, job):
+            job.count += 1
+
+        @call
+        def get(self) -> DeskState:
+            return self.state
+
+    ann = await office(sim, Printer)
+    await ann.call(Printer.submit, DeskJob("report"))
+    await trio.sleep(1)
+    assert (await ann.call(Printer.get)).jobs == [DeskJob("report", 0)]
+
+
+@once
+async def test_an_index_follows_the_list_when_a_field_selects_its_item(sim, cls):
+    ann = await office(sim, cls)
+    await ann.call(cls.add, "tea")
+    await ann.call(cls.select, "tea")
+    await ann.call(cls.assign, "cached")
+    await ann.call(cls.count, "tea")
+    desk = await ann.call(cls.get)
+    assert (desk.current, desk.jobs) == (DeskJob("tea", 0), [DeskJob("tea", 1)])
+
+
+@once
+async def test_an_index_with_a_cycle_keeps_an_item_that_a_log_holds(sim, cls, caplog):
+    class Logging(cls, kind="office"):
+        def init(self):
+            self.index = {}
+            self.index["itself"] = self.index
+
+        @call
+        def add_loudly(self, name):
+            self.index[name] = job = DeskJob(name)
+            self.state.jobs.append(job)
+            logging.getLogger("office").warning("added %s", job)
+
+    ann = await office(sim, Logging)
+    await ann.call(Logging.add_loudly, "tea")
+    await ann.call(Logging.count, "tea")
+    assert "added" in caplog.text
+    assert (await ann.call(Logging.get)).jobs == [DeskJob("tea", 1)]
+
+
+@once
+async def test_arguments_results_errors_and_an_index_cause_no_copy(
+    sim, cls, monkeypatch
+):
+    ann, copies = await office(sim, cls), []
+    monkeypatch.setattr(EntityState, "renew_except", lambda *args: copies.append(1))
+    for handler, *args in [
+        (cls.get,),
+        (cls.store, DeskJob("letter")),
+        (cls.get_slowly,),
+        (cls.add, "tea"),
+        (cls.refuse,),
+        (cls.count, "tea"),
+    ]:
+        with suppress(Rejected):
+            await ann.call(handler, *args)
+        assert not copies, handler
+
+
+@once
+async def test_a_simulation_fails_a_handler_that_changes_a_constant(sim, cls):
+    ann = await office(sim, cls)
+    with pytest.raises(RemoteFault, match=r"state\.tags is the same list as .*TAGS"):
+        await ann.call(cls.spoil, "constant")
+    assert (await ann.call(cls.get)).tags == []
+
+
+@once
+async def test_a_simulation_fails_a_change_of_what_another_entity_has_had(sim, cls):
+    node = await sim.start("a", entities=[cls], store="offices.db")
+    await node.entity(cls, "ann").call(cls.assign, "loaded")
+    with pytest.raises(RemoteFault, match="office/ann has had"):
+        await node.entity(cls, "bob").call(cls.spoil, "loaded")
