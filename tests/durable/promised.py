@@ -165,6 +165,7 @@ ROSTER = {
     "pause": STRICTER,
     "callers": STRICTER,
     "doubled": [Promise("starts-repeat-no-step")],
+    "lost": [Promise("saving-hosts-meet")],
     "masters": [Promise("starts-elect-one-master")],
     "channel": [Promise("first-message-arrives")],
     "elected": [Promise("nodes-agree")],

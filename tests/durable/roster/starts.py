@@ -52,6 +52,9 @@ PROBE = 3.0
 HANDOVER = 0.5
 """Seconds for which two hosts may be master, while the news of a promotion travels."""
 
+NOTICE = 8.0
+"""Seconds after their deaths for which a survivor may still count on the old hosts."""
+
 
 @dataclass(frozen=True)
 class Plan:
@@ -142,7 +145,7 @@ class StartsWorld:
         self.ready, self.placed, self.charged, self.ended = {}, [], {}, set()
         self.heard, self.must_hear = set(), {}
         self._rng, self._order = sim.generator("callers"), _order_class(self)
-        self._seeds, self._starting = [], 0
+        self._seeds, self._starting, self._deaths_noticed_by = [], 0, 0.0
         self.votes = {key: [] for key in "abcd" if plan.kinds != "tasks"}
         self._classes = {"order": self._order} if plan.kinds != "saved" else {}
         self._classes |= {"poll": _Poll} if self.votes else {}
@@ -191,6 +194,8 @@ class StartsWorld:
                 await sim.stop(name)
             else:
                 await sim.crash(name, silent=plan.end != "kill")
+                if plan.has_survivor:
+                    self._deaths_noticed_by = sim.now + NOTICE
         for name in old:  # an empty machine takes the address
             sim.network.move(f"empty-{name}", name)
             if plan.end != "drop":
@@ -262,6 +267,7 @@ class StartsWorld:
 
     async def _vote(self, name, key):
         self.counts["votes"] += 1
+        may_reach_dead_host = self.sim.now < self._deaths_noticed_by
         try:
             count = (
                 await self.sim.nodes[name]
@@ -270,9 +276,8 @@ class StartsWorld:
                 .call(_Poll.vote)
             )
         except ClusterError as error:
-            # Only a durable call is repeated if the survivor has sent it to a dead host.
-            has_dead_members = self.plan.has_survivor and self.plan.end != "stop"
-            if not (has_dead_members and isinstance(error, NodeDown)):
+            # `call-at-most-once`: nobody may repeat a call that a dead host may have run.
+            if not (may_reach_dead_host and isinstance(error, NodeDown)):
                 self.fail("calls", f"a vote on {name} in poll {key} fails: {error!r}")
             return
         if count in self.votes[key]:
