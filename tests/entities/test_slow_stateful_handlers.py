@@ -394,6 +394,49 @@ SMALL = Config(max_message=20_000)
 EMPTY = len(b'{"version":1,"state":{"cash":100,"banked":0,"notes":[""]}}')
 
 
+async def many_slow_states(sim, cls):
+    """Return a host whose states take 12 s to hand over, since each fills a message."""
+    options, text = {"entities": [cls], "config": SMALL}, "x" * 12_000
+    old = await sim.start("old", **options)
+    for key in range(30):
+        await old.entity(cls, key).call(cls.note, text)
+        await old.entity(cls, key).cast(cls.bank, 300, crashes=False)
+    await sim.start("new", seeds=[old.address], **options)
+    await sim.converged()
+    await trio.sleep(1)
+    sim.network.everywhere(delay=0.2)
+    return old
+
+
+@Promise("slow-handler-loses-no-state")
+@pytest.mark.parametrize("end", ["stop", "leave"])
+@once
+async def test_a_host_hands_states_over_for_as_long_as_that_advances(sim, end):
+    cls = shop(StatefulEntity)
+    old = await many_slow_states(sim, cls)
+    await (sim.stop("old") if end == "stop" else old.gossip.leave())
+    refs = [sim.nodes["new"].entity(cls, key).within(60) for key in range(30)]
+    assert [len((await ref.call(cls.get)).notes) for ref in refs] == [1] * 30
+
+
+@once
+async def test_a_given_timeout_also_limits_the_handover_of_states(sim):
+    old = await many_slow_states(sim, shop(StatefulEntity))
+    began = sim.now
+    await old.shutdown(timeout=4)
+    assert sim.now - began <= 4
+
+
+@once
+async def test_a_store_that_hangs_does_not_prolong_a_shutdown_for_long(sim):
+    cls = shop(StatefulEntity)
+    await busy_host(sim, cls, STORE)
+    sim.store(STORE).latency(1000)
+    began = sim.now
+    await sim.stop("old")
+    assert sim.now - began < 20
+
+
 @Promise("move-loses-nothing")
 @once
 async def test_a_state_at_its_limit_moves(sim):

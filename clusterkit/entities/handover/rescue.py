@@ -10,6 +10,7 @@ second copy of the entity. A shutdown returns them to their senders.
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -20,6 +21,7 @@ from clusterkit.entities.handover.rebalancer import POLL_INTERVAL
 from clusterkit.entities.handover.transfer import report_undelivered, take_casts
 from clusterkit.entities.stateful_activation import StatefulActivation
 from clusterkit.errors import Moved, Stale, StoreError
+from clusterkit.stalls import AwakeTimeout
 from clusterkit.wire.messages import CAST, KIND
 
 if TYPE_CHECKING:
@@ -33,20 +35,29 @@ _TRY_AGAIN: Final = (WAIT, Unanswered.NOT_SENT)
 
 
 async def rescue_states(
-    activations: Iterable[Activation], deadline: float
+    activations: Iterable[Activation], patience: float, deadline: float = inf
 ) -> set[Activation]:
-    """Save or hand over the states of the entities that still run; return those entities."""
+    """Save or hand over the states of the entities that still run; return those entities.
+
+    Args:
+        activations: The entities of a host. Only those with a typed state count.
+        patience: It gives up if no further state is rescued for this many seconds. A fixed
+            time would not do, since the work grows with the number of states.
+        deadline: It gives up then, even if it still advances.
+    """
     rescued: set[Activation] = set()
+    timeout = AwakeTimeout(patience)
 
     async def rescue(activation: StatefulActivation) -> None:
         if await _rescue(activation):
             rescued.add(activation)
+            timeout.restart(patience)
         while activation.state == "saving":  # noqa: ASYNC110 - a last save has no event
             await trio.sleep(POLL_INTERVAL)
 
     typed = (one for one in activations if isinstance(one, StatefulActivation))
     if running := [one for one in typed if one.is_running]:
-        with trio.move_on_at(deadline):
+        with timeout, trio.move_on_at(deadline):
             async with trio.open_nursery() as nursery:
                 for activation in running:
                     nursery.start_soon(rescue, activation)

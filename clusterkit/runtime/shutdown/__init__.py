@@ -27,6 +27,9 @@ times `drain_timeout`.
    late because a node outside of the ring reaches nobody.
 8. The links send what is queued, and say Bye.
 
+The states of entities whose handlers still run after step 6 are saved or handed over. That
+goes on for as long as it advances, and may put off the end (`entities/handover/rescue.py`).
+
 A node with a store then gives its last writes a quarter of `drain_timeout`. It also waits
 for a job's thread, without a limit, since nothing can cancel a thread (`composition/parts.py`).
 

@@ -10,7 +10,7 @@ from math import inf
 from typing import Final
 
 STOPPED_BY: Final = 1.5
-"""The longest shutdown, as a multiple of `drain_timeout`."""
+"""The longest shutdown apart from the rescue of states, as a multiple of `drain_timeout`."""
 
 LAST_WRITES: Final = 0.25
 """Share of `drain_timeout` that the writes to a store get after the shutdown."""
@@ -70,6 +70,7 @@ class StopTimetable:
         self.stopped_by = began + longest  # 15 s
         self.hurries_at = self.cuts_at = self._ends_at = inf  # until `begin_stop`
         self.delay = self._spare = self._given_back = 0.0
+        self._is_given = timeout is not None
 
     # FINISHING
 
@@ -146,6 +147,17 @@ class StopTimetable:
         """Add the final `delay` to the end; return the deadline of the last entities."""
         self._ends_at += self.delay
         return now + left(now, self._ends_at) * MAIN_SHARE
+
+    def rescued_by(self, now: float) -> float:
+        """Return the deadline for keeping the states of entities whose handlers still run.
+
+        Only a timeout that the program has given is worth more than those states.
+        """
+        return halfway(now, self._ends_at) if self._is_given else inf
+
+    def note_rescue(self, began: float, now: float) -> None:
+        """Put the end off if the rescue of states has taken over half of the time left."""
+        self._ends_at = max(self._ends_at, now + left(began, self._ends_at) / 2)
 
     # LEAVING
 
