@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Entity, StatefulEntity, call, cast, stream
+from clusterkit import DurableEntity, Entity, StatefulEntity, call, cast, feed, stream
 from clusterkit.errors import NewerState, RemoteFault
 from clusterkit.testing import simulated
 from tests.promises import Promise
@@ -33,6 +33,10 @@ class Handlers:
     def add(self, number):
         self.state.append(number)
         return [*self.state]
+
+    @feed
+    def trail(self) -> list[int]:
+        return self.state
 
 
 class Dumping(Handlers, Entity):
@@ -135,6 +139,34 @@ async def test_a_stream_waits_too(sim):
         nursery.start_soon(deploy.finish)
         async with deploy.web.stream("trail/k", "numbers") as items:
             assert [item async for item in items] == [[0]]
+
+
+async def first_snapshot(deploy, seconds):
+    trail = deploy.web.ref(deploy.classes["new"], "trail", key="k").within(seconds)
+    async with trail.subscribe(Handlers.trail) as updates:
+        return (await anext(updates)).value
+
+
+@Promise("messages-wait-for-newer-host")
+@pytest.mark.parametrize("base", [StatefulEntity, DurableEntity])
+@once
+async def test_a_subscription_waits_as_a_call_does(sim, base):
+    deploy = await mid_deploy(sim, base, base)
+    began = sim.now
+    with pytest.raises(NewerState, match="version 2"):
+        await first_snapshot(deploy, 3)
+    assert sim.now - began == pytest.approx(3, abs=0.1)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(deploy.finish)
+        assert await first_snapshot(deploy, 15) == [0]
+
+
+@once
+async def test_a_subscription_fails_at_once_if_no_host_can_read_a_durable_state(sim):
+    deploy = await mid_deploy(sim, DurableEntity, DurableEntity)
+    await trio.sleep(30)
+    with trio.fail_after(1), pytest.raises(NewerState, match="no host can read it"):
+        await first_snapshot(deploy, 15)
 
 
 @once
