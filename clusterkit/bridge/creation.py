@@ -56,6 +56,7 @@ async def wait_for_cluster(node: ClusterNode | ClusterClient) -> None:
 
     Raises:
         LinkError: Each node has refused the client.
+        ConfigError: The node does not fit into the cluster that it has found.
     """
     with trio.move_on_after(runtime_of(node).config.call_timeout):
         if isinstance(node, ClusterClient):
@@ -63,3 +64,4 @@ async def wait_for_cluster(node: ClusterNode | ClusterClient) -> None:
         else:
             await node._features.arrival.wait()  # noqa: SLF001
             node._features.isolation.update()  # noqa: SLF001
+            node._features.optional.check_cluster()  # noqa: SLF001
