@@ -1,17 +1,18 @@
 """Finds the *constants* of an entity's class: the objects that it and its modules refer to.
 
 `shared_parts` replaces a constant in a state when the handler has ended. That comes too late
-if the same handler has changed the constant. So a simulation fails such a handler.
+if the same handler has changed the constant. So a simulation fails such a handler. It also
+fails one that takes any other outside object, if that has changed since another entity took it.
 """
 
 from __future__ import annotations
 
 import gc
 import sys
-from collections import deque
+from collections import Counter, deque
 from contextlib import suppress
 from functools import lru_cache, partial
-from itertools import islice
+from itertools import chain, islice
 from sysconfig import get_path
 from types import FunctionType, MappingProxyType, ModuleType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
@@ -20,7 +21,7 @@ from weakref import WeakKeyDictionary
 from clusterkit.actors.handlers import DecoratedMethod
 from clusterkit.errors import EncodeError
 from clusterkit.wire.state.schema import shown
-from clusterkit.wire.values.mutable import CONTAINERS, is_mutable, record_fields
+from clusterkit.wire.values.mutable import is_mutable, record_fields
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -29,10 +30,14 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
     Path = str | tuple["Path", str | None, object]
-    """A text; or the path of a parent, with a field or else a key. See `_text`."""
+    """A text; or the path of a parent, with a field or else a key. See `text_of`."""
 
     Places = dict[int, tuple[Path, object]]
     """Where objects are, by `id`. Each is kept, so that no other gets its `id`."""
+
+    Seen = tuple[object, str, list[Any] | None]
+    """An object; the first entity that has put it into a state, unless it is a constant; and
+    its first contents, or None if that entity has changed them at once."""
 
 MOST_CONSTANTS: Final = 10_000
 """The most references that a real node follows from an entity's class when it looks for
@@ -43,13 +48,10 @@ MOST_CACHED: Final = 1_000
 """The same limit for the search through the caches of `functools`, which is repeated."""
 
 _SCALARS: Final = frozenset((str, int, float, bool, bytes, type(None)))
-_LIBRARIES: Final = tuple(map(get_path, ("stdlib", "purelib", "platlib")))
+LIBRARIES: Final = tuple(map(get_path, ("stdlib", "purelib", "platlib")))
 _CACHE: Final = type(lru_cache(len))
-_seen: Final[WeakKeyDictionary[object, dict[int, tuple[object, str, list[Any]]]]] = (
-    WeakKeyDictionary()
-)
-"""For each simulated host: the mutable objects outside of its states, by `id`. Each has the
-entity that has last put it into a state, unless it is a constant, and its contents."""
+_seen: Final[WeakKeyDictionary[object, dict[int, Seen]]] = WeakKeyDictionary()
+"""For each simulated host: the mutable objects outside of its states, by `id`."""
 
 
 class KindConstants:
@@ -60,6 +62,7 @@ class KindConstants:
 
     Attributes:
         places: Where the constants are, by `id`.
+        watched_steps: What `durable.turn_watch` has spent on each handler.
     """
 
     def __init__(self, runtime: Runtime, kind: HostedKind) -> None:
@@ -76,6 +79,8 @@ class KindConstants:
             self.places = self.places | self._search(self._given, MOST_CONSTANTS)
         found: list[Any] = [each for _, each in self.places.values()]
         self._caches = [each for each in found if type(each) is _CACHE]
+        self.watched_steps: Counter[str | None] = Counter()
+        self._own: dict[str, set[int]] = {}
         self._seen = _seen.setdefault(runtime, {})
         if runtime.copies:
             self.note_taken("", found)
@@ -95,22 +100,33 @@ class KindConstants:
         return {}
 
     def note_taken(self, entity: str, objects: list[Any]) -> None:
-        """In a simulation, remember the contents of objects that are outside of the states."""
+        """In a simulation, remember the first contents of objects outside of the states."""
         for each in objects:
             cls: Any = type(each)
-            if cls in CONTAINERS or (not issubclass(cls, type) and _is_data(cls)):
-                name = "" if id(each) in self.places else entity
-                self._seen[id(each)] = each, name, _contents(each)
+            is_data = not issubclass(cls, type) and _is_data(cls)
+            if is_data and id(each) not in self._seen:
+                self._seen[id(each)] = each, entity, contents_of(each)
+
+    def note_changed(self, keys: set[int]) -> None:
+        """In a simulation, note objects that had changed before `note_taken` got them."""
+        for key in filter(self._seen.__contains__, keys):
+            part, entity, _ = self._seen[key]
+            self._seen[key] = part, entity, None
+
+    def note_own(self, entity: str, state: Any) -> None:
+        """In a simulation, note the parts that an entity has before its next handler."""
+        self._own[entity] = {id(part) for _, part in mutables(state, "state")}
 
     def refuse_changed(self, entity: str, state: Any, parts: list[Any]) -> None:
-        """In a simulation, fail a state that has a changed constant among its `parts`.
+        """In a simulation, fail a handler that has added a changed object to the `parts`.
 
         Raises:
             EncodeError: A constant has changed, or an object that another entity has had.
         """
+        own = self._own.get(entity, ())
         for key in filter(self._seen.__contains__, map(id, parts)):
             part, other, contents = self._seen[key]
-            if other != entity and contents != _contents(part):
+            if other != entity and key not in own and contents != contents_of(part):
                 paths = (p for p, each in mutables(state, "state") if each is part)
                 place = f"{other} has had in its state" if other else "a constant"
                 if key in self.places:
@@ -120,6 +136,7 @@ class KindConstants:
                     f"{type(part).__name__} as {place}, and it has changed for all who "
                     "use it; assign a copy, such as copy.deepcopy(…)"
                 )
+        self._own[entity] = {*map(id, parts)}
 
 
 def _is_data(cls: Any) -> bool:
@@ -129,13 +146,23 @@ def _is_data(cls: Any) -> bool:
     return False
 
 
-def _contents(value: Any) -> list[Any]:
-    """Return the items or fields of mutable data, without copying those."""
+def contents_of(value: Any) -> list[Any]:
+    """Return what mutable data holds. A part stands there as its `id`, so it gets no holder."""
+    items: Iterable[Any]
     if isinstance(value, dict):
-        return [*dict.items(value)]
-    if type(value) in CONTAINERS:
-        return [*value]
-    return [getattr(value, name, None) for name in record_fields(value.__class__)]
+        items = chain.from_iterable(dict.items(value))
+    elif isinstance(value, set | bytearray):
+        return [frozenset(value) if isinstance(value, set) else bytes(value)]
+    elif isinstance(value, list | deque):
+        items = value
+    else:
+        items = [getattr(value, name, None) for name in _fields_of(value)]
+    return [each if type(each) in _SCALARS else (id(each),) for each in items]
+
+
+def _fields_of(value: Any) -> tuple[str, ...]:
+    extra = getattr(value, "__pydantic_extra__", None) or ()
+    return *record_fields(value.__class__), *extra
 
 
 def mutables(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
@@ -148,8 +175,7 @@ def mutables(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
             if type(item) not in _SCALARS:
                 yield from mutables(item, (path, None, key))
     elif record_fields(cls) or is_mutable(cls):
-        extra = getattr(value, "__pydantic_extra__", None) or ()
-        for name in (*record_fields(cls), *extra):
+        for name in _fields_of(value):
             if type(item := getattr(value, name, None)) not in _SCALARS:
                 yield from mutables(item, (path, name, None))
 
@@ -188,7 +214,7 @@ def _reached_from(roots: list[Any], cls: Any, most: int) -> Places:
 def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, Any]]:  # noqa: PLR0911 - one for each kind of object
     """Return what an object refers to. Skip libraries, except the entity's own package."""
     if issubclass(type(value), DecoratedMethod):
-        value = value.handler.function
+        return [(path, value.handler.function)]
     cls: Any = type(value)
     if issubclass(cls, dict | MappingProxyType):
         items = value.items() if cls is MappingProxyType else dict.items(value)
@@ -207,9 +233,7 @@ def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, A
     # The Django app's entity is part of clusterkit. A search of that whole package would keep
     # a class of ormsgpack, which turns `native_validation` off.
     is_ours = package == "clusterkit" and name != entity_module
-    is_library = cls is not SimpleNamespace and (
-        not file or file.startswith(_LIBRARIES)
-    )
+    is_library = cls is not SimpleNamespace and (not file or file.startswith(LIBRARIES))
     if is_ours or (is_library and package != entity_module.partition(".")[0]):
         return ()
     if cls is FunctionType:

@@ -1,8 +1,8 @@
 """Tells what refers to the parts of a state, by the references that the garbage collector sees.
 
-A walk stays within one entity's own objects and frames. It enters no part, class, module or
-service of the node. Every count is taken through a list, because the count of a variable
-depends on the version of Python.
+A walk stays within one entity's own objects and frames. It enters no part, constant, class,
+module or service of the node. Every count is taken through a list, because the count of a
+variable depends on the version of Python.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Generator
 from contextvars import Context
 from functools import lru_cache
+from itertools import filterfalse
 from types import CodeType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -49,6 +50,7 @@ class References:
     def __init__(self, activation: Activation, parts: Collection[int]) -> None:
         self._activation = activation
         self._most = MOST_OBJECTS + 4 * len(parts)
+        self._is_constant = activation.constants.places.__contains__
         binding = activation.runtime.binding
         shared = activation.server, vars(builtins), binding, binding and binding.loop
         self._ends = {*parts, *map(id, shared)}
@@ -56,6 +58,10 @@ class References:
     def reached_from(self, roots: list[Any]) -> Counter[int]:
         """Count the references from a list, and from all that it leads to."""
         return self._walk([roots], self._ends)[0]
+
+    def reaches_too_much(self, roots: list[Any]) -> bool:
+        """Return whether a list leads to more objects than a walk enters."""
+        return len(self._walk([roots], self._ends)[1]) >= self._most
 
     def owned_by(self, roots: Sequence[Any], own: Iterable[int] = ()) -> Counter[int]:
         """Count the references from some variables, and from all that belongs to them alone.
@@ -101,12 +107,14 @@ class References:
             by_id = dict(zip(map(id, found), found, strict=True))
             new = by_id.keys() - ends - seen
             seen |= new
-            level = [*filter(_is_entered, map(by_id.get, new))]
+            private = filterfalse(self._is_constant, new)
+            level = [*filter(is_entered, map(by_id.get, private))]
             entered += level
         return counts, entered
 
 
-def _is_entered(value: Any) -> bool:
+def is_entered(value: Any) -> bool:
+    """Return whether a walk enters an object."""
     cls: Any = type(value)
     return "__builtins__" not in value if cls is dict else _is_private(cls)
 

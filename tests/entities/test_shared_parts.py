@@ -5,6 +5,7 @@ The product reads reference counts, which differ between versions of Python.
 
 import asyncio  # noqa: TID251 - entities of both fronts
 import logging
+import sys
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
@@ -15,6 +16,7 @@ import trio
 
 import clusterkit
 from clusterkit import Rejected, aio, call, stream, task
+from clusterkit.entities import references
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from clusterkit.wire.state.row import EntityState
@@ -366,3 +368,143 @@ async def test_a_simulation_fails_a_change_of_what_another_entity_has_had(sim, c
     await node.entity(cls, "ann").call(cls.assign, "loaded")
     with pytest.raises(RemoteFault, match="office/ann has had"):
         await node.entity(cls, "bob").call(cls.spoil, "loaded")
+
+
+@once
+async def test_a_simulation_fails_who_takes_what_its_first_taker_has_changed(sim, cls):
+    node = await sim.start("a", entities=[cls], store="offices.db")
+    for handler in cls.assign, cls.spoil, cls.spoil:
+        await node.entity(cls, "ann").call(handler, "loaded")
+    with pytest.raises(RemoteFault, match="office/ann has had"):
+        await node.entity(cls, "bob").call(cls.assign, "loaded")
+
+
+@pytest.mark.parametrize("source", ["loaded", "cached"])
+@once
+async def test_a_simulation_sees_a_new_entry_of_a_cache_change(sim, front, source):
+    class Eager(office_class(front.module.DurableEntity, front.sleep), kind="office"):
+        @call
+        async def spoil_by_a_statement(self, _):
+            state = self.state
+            await front.sleep(1)
+            state.tags = LOADED.setdefault("tags", ["new"])
+            state.tags[0] = "spoilt"
+
+        @call
+        def spoil_in_one_line(self, _):
+            self.state.tags = cached_tags(); cached_tags().pop()  # fmt: skip  # noqa: E702
+
+        @call
+        def keep(self, tags: list[str]):
+            self.state.tags = LOADED["tags"] = tags
+
+    node = await sim.start("a", entities=[Eager], store="offices.db")
+    bob, hooks = node.entity(Eager, "bob"), (sys.gettrace(), sys.getprofile())
+    spoilers = [[(Eager.spoil, source)]]
+    if source == "cached":
+        spoilers += [[(Eager.spoil_in_one_line, source)]]
+    else:
+        spoilers += [[(Eager.keep, ["new"]), (Eager.extend,)]]
+        if hooks[0] is None:  # a coverage tool has the lines otherwise
+            spoilers += [[(Eager.spoil_by_a_statement, source)]]
+    for number, calls in enumerate(spoilers):
+        LOADED.clear()
+        cached_tags.cache_clear()
+        for handler, *args in calls:
+            await node.entity(Eager, f"ann{number}").call(handler, *args)
+        with pytest.raises(RemoteFault, match=f"office/ann{number} has had"):
+            await bob.call(Eager.assign, source)
+    assert (sys.gettrace(), sys.getprofile()) == hooks
+
+
+@once
+async def test_entities_may_take_the_same_new_entry_of_a_cache(sim, cls):
+    node = await sim.start("a", entities=[cls], store="offices.db")
+    for source in "loaded", "cached":
+        for key in "ann", "bob":
+            assert await node.entity(cls, key).call(cls.assign, source) == ["new"]
+            await node.entity(cls, key).call(cls.extend)
+
+
+@once
+async def test_an_entity_may_change_its_list_after_another_has_got_a_copy(sim, cls):
+    class Lending(cls, kind="office"):
+        @call(read_only=True)
+        def lend(self):
+            LOADED["tags"] = self.state.tags
+
+    node = await sim.start("a", entities=[Lending], store="offices.db")
+    ann, bob = node.entity(Lending, "ann"), node.entity(Lending, "bob")
+    await ann.call(Lending.lend)
+    await bob.call(Lending.assign, "loaded")
+    await ann.call(Lending.extend)
+    assert [(await each.call(cls.get)).tags for each in (ann, bob)] == [["admin"], []]
+
+
+@pytest.mark.parametrize("holder", ["result", "garbage", "large table"])
+@once
+async def test_an_index_that_a_handler_builds_keeps_working(
+    sim, cls, holder, monkeypatch
+):
+    monkeypatch.setattr(references, "MOST_OBJECTS", 200)
+
+    class Rebuilding(cls, kind="office"):
+        @call
+        def rebuild(self):
+            self.state.jobs.append(DeskJob("tea"))
+            self.indexes = {"by": {"name": {job.name: job for job in self.state.jobs}}}
+            if holder == "garbage":
+                cycle = [self.indexes]
+                cycle.append(cycle)
+            elif holder == "large table":
+                self.table = [[n] for n in range(400)]
+            return self.indexes if holder == "result" else None
+
+        @call
+        def count(self, name):
+            self.indexes["by"]["name"][name].count += 1
+
+    ann = await office(sim, Rebuilding)
+    await ann.call(Rebuilding.rebuild)
+    await ann.call(Rebuilding.assign, "loaded")
+    await ann.call(Rebuilding.extend)
+    await ann.call(Rebuilding.count, "tea")
+    assert (await ann.call(Rebuilding.get)).jobs == [DeskJob("tea", 1)]
+    assert are_sources_unchanged()
+
+
+@once
+async def test_a_cache_in_an_attribute_is_no_index(sim, cls):
+    injected = {}
+
+    class Caching(cls, kind="office"):
+        @call
+        def take(self):
+            self.late = LOADED.setdefault("inner", {})
+            self.state.tags = self.late.setdefault("tags", ["new"])
+            self.state.plan = self.injected.setdefault("plan", DeskPlan())
+
+        def init(self):
+            self.injected = injected
+
+    ann = await office(sim, Caching)
+    await ann.call(Caching.take)
+    await ann.call(Caching.extend)
+    assert (LOADED, injected) == ({"inner": {"tags": ["new"]}}, {"plan": DeskPlan()})
+
+
+@once
+async def test_a_task_that_holds_a_cache_keeps_no_entry_of_it(sim, cls, front):
+    class Reading(cls, kind="office"):
+        @task
+        async def work(self, run, source):
+            entries = LOADED
+            await front.sleep(5)
+            return len(entries)
+
+    ann = await office(sim, Reading)
+    await ann.call(Reading.begin, None)
+    await trio.sleep(1)
+    await ann.call(Reading.assign, "loaded")
+    await ann.call(Reading.extend)
+    assert are_sources_unchanged()

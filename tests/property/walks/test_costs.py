@@ -19,6 +19,7 @@ from clusterkit.actors.typecheck.from_json import _built
 from clusterkit.aio.web import shown as for_browsers
 from clusterkit.durable.answers.digest import _Canonical
 from clusterkit.entities import constants
+from clusterkit.entities.references import References
 from clusterkit.node.commands.json_values import json_value
 from clusterkit.sagas.steps.try_copies import TryCopies
 from clusterkit.wire.codec import Codec
@@ -170,6 +171,26 @@ def copies_for_a_step(shape, value):
 @walk()
 def search_for_shared_objects(_, value):
     return lambda: [*constants.mutables(value, "state")]
+
+
+@walk()
+def replacing_shared_parts(shape, value):
+    codec = codec_of_state(shape)
+    row = codec.write(value, {})
+
+    def replace():
+        kept, parts = codec.load(row, a_codec()), []
+        kept.encode(parts)
+        kept.renew_except({id(part): n % 2 == 0 for n, part in enumerate(parts)})
+
+    return replace
+
+
+@walk(keeps_shared_parts=True, depth=10)
+def holders_of_parts(_, value):
+    runtime, found = SimpleNamespace(binding=None), SimpleNamespace(places={})
+    entity = SimpleNamespace(server=None, runtime=runtime, constants=found)
+    return partial(References(entity, ()).owned_by, [value])
 
 
 @walk()
