@@ -75,13 +75,13 @@ def held_entities_block(forwarded, sender, name):
 RULES = {
     "forwarded_go_ahead": Rule(returns(ForwardedCasts, "_is_forwarded", True), 5),
     "start_waits_for_batches": Rule(returns(ForwardedCasts, "more_due_by"), 5),
-    "batches_exceed_mailbox": Rule(returns(ForwardedCasts, "are_urgent", False), 17),
-    "sender_asks": Rule(returns(CastOrder, "is_blocked", False), 10),
-    "host_admits_casts": Rule(returns(ForwardedCasts, "has_casts_of", False), 58),
+    "batches_exceed_mailbox": Rule(returns(ForwardedCasts, "are_urgent", False), 25),
+    "sender_asks": Rule(returns(CastOrder, "is_blocked", False), 14),
+    "host_admits_casts": Rule(returns(ForwardedCasts, "has_casts_of", False), 50),
     "calls_wait": Rule(calls_do_not_wait, 0),
     "outbox_goes_first": Rule(returns(CastOrder, "_pass_on_choked"), 25),
     "waiting_cast_follows": Rule(returns(Router, "follow"), 17),
-    "held_casts_leave_at_end": Rule(returns_later(CastOrder, "finish"), 32),
+    "held_casts_leave_at_end": Rule(returns_later(CastOrder, "finish"), 90),
 }
 
 SCENES = {
