@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from clusterkit.durable.turn import Turn
 
-MOST_STEPS: Final = 100_000
+MOST_STEPS: Final = 20_000
 """The most events and objects that the watches of one handler look at on one host, in all."""
 
 _watches: Final[dict[Turn, _Watch]] = {}
