@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 import trio
 
+from clusterkit import Config
 from clusterkit.errors import NotSaved
 from clusterkit.store import risks
 from clusterkit.store.check import check
@@ -204,8 +205,8 @@ async def test_a_copy_of_a_file_is_another_store_and_a_link_is_not(tmp_path, cap
 async def test_nodes_that_share_a_store_and_never_meet(
     sim, caplog, cls, handler, event
 ):
-    entities = {cls.__name__.lower(): cls}
-    nodes = [await sim.start(name, store="db", entities=entities) for name in "ab"]
+    options = {"entities": {cls.__name__.lower(): cls}, "config": Config(roster=False)}
+    nodes = [await sim.start(name, store="db", **options) for name in "ab"]
     caplog.clear()
     for node in 2 * nodes:
         with suppress(NotSaved):
