@@ -32,11 +32,11 @@ def place_of(cls: type) -> str:
 
 
 def tagged(value: object) -> Any:
-    """Return the tagged copy of a value, or None if the value needs none or nests too deep."""
+    """Return the tagged copy of a value, or None if it needs none, or none can be made."""
     enums: set[type[Enum]] = set()
     try:
         copy = _tag(value, enums, MAX_DEPTH)
-    except TooDeep:
+    except Exception:  # noqa: BLE001 - it nests too deep, or a hash of the application raises
         return None
     _sent.update((place_of(cls), cls) for cls in enums)
     return copy if enums else None
@@ -61,9 +61,9 @@ def _tag(value: Any, enums: set[type[Enum]], levels: int) -> Any:
 def _key_of(member: Enum) -> object:
     """Return the bits of a flag, the plain value of a member that equals it, or else the name."""
     if isinstance(member, Flag):
-        return member.value
+        return member._value_
     plain = plain_member(member)
-    return member.name if plain is None else plain
+    return member._name_ if plain is None else plain
 
 
 class MemberFinder:
