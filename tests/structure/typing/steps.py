@@ -90,6 +90,7 @@ class Order(aio.DurableEntity[Facts], kind="order"):
         assert_type(RetryAfter(due).when, float | timedelta | datetime)
         await run.step("f", self.notify, timeout=due)  # type: ignore[arg-type]
         await run.sleep("g", due.date())  # type: ignore[arg-type]
+        await run.step("h", self.notify, count=3)  # type: ignore[call-arg]
         run.try_number = 2  # type: ignore[misc]
         raise RetryAfter("1")  # type: ignore[arg-type]
 
