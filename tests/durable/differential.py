@@ -162,7 +162,7 @@ class Folder:
     tasks: dict = field(default_factory=dict)
     sagas: dict = field(default_factory=dict)
     answers: dict = field(default_factory=dict)
-    set_aside: int = 0
+    set_aside: list = field(default_factory=list)  # the senders of those posts
     entries: dict = field(default_factory=dict)
     last_number: int = 0
 
@@ -190,7 +190,7 @@ class Model:
                 (*name, s) for name, f in folders for s in STEPS * len(f.sagas)
             ),
             "entries": [(*name, n) for name, f in folders for n in f.entries],
-            "posts": [(*n, SET_ASIDE) for n, f in folders for _ in range(f.set_aside)],
+            "posts": [(*n, SET_ASIDE) for n, f in folders for _ in f.set_aside],
         }
 
     def view(self, name):
@@ -267,7 +267,7 @@ class Model:
 
     def send_refused(self, name, receiver):
         self._turn(name)
-        self._turn(receiver).set_aside += 1
+        self._turn(receiver).set_aside.append(name)
 
     def remind(self, name):
         self.write(name, ("append", "soon"))
@@ -334,7 +334,8 @@ class Model:
         folder = self._turn(name)
         self._reset(name)
         folder.is_stored, folder.is_unsaved, folder.is_deleted = False, False, True
-        folder.reminders, folder.tasks, folder.set_aside = set(), {}, 0
+        folder.reminders, folder.tasks = set(), {}
+        folder.set_aside = [sender for sender in folder.set_aside if sender != name]
         folder.entries, folder.last_number, folder.sagas = {}, 0, {}
 
     def erase_and_post(self, name, change):
@@ -345,6 +346,7 @@ class Model:
         had_state = self.folders[name].is_stored
         self.erase(name)
         self.folders[name].is_running, self.folders[name].answers = False, {}
+        self.folders[name].set_aside = []
         return had_state, self.read(name)
 
     def watch(self, name):
