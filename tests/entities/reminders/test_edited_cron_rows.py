@@ -26,5 +26,6 @@ async def test_a_claim_repairs_the_row_unless_a_newer_one_has_replaced_it(store_
         claim = partial(sql.claim, "shop", 10)
         claimed = await transact(claim) | await transact(claim)
         assert claimed == {("ann", "daily"): DAILY, ("bob", "daily"): newer}
-        keys = await node.store.database().read("select key from ck_reminder")
+        query = "select key from ck_reminder where name <> 'cutoff'"
+        keys = await node.store.database().read(query)
         assert sorted(keys) == [("ann",), ("ann\ndaily",), ("bob",), ("bob\ndaily",)]
