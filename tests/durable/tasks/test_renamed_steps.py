@@ -1,0 +1,172 @@
+"""A renamed step that has used its idempotency key stops its saga, and no correct saga stops."""
+
+from dataclasses import dataclass
+from functools import partial
+
+import pytest
+import trio
+
+from clusterkit import Rejected
+from tests.promises import Promise
+
+from .families import Family
+from .sagas import events, on_both_loops, once
+
+
+@dataclass
+class Card:
+    number: str
+
+
+class Shop(Family):
+    """Its saga runs `steps(order, run)`, and then waits. `calls` has each key that was used."""
+
+    def __init__(self, steps, loop="trio", **options):
+        super().__init__(self.checkout, self.charge_as_child, loop, **options)
+        self.steps_of_saga, self.is_new, self.error = steps, False, None
+        shop = self
+
+        def charge(self, *_, **__) -> None:
+            shop.calls.append(self.message_id)
+            if shop.error:
+                raise shop.error
+
+        def draw(self) -> None:
+            shop.calls.append("drawn")
+
+        self.cls.charge, self.cls.draw = charge, draw
+
+    async def charge_as_child(self, _, run, cents):
+        await run.step("charge", self.effect, "child")
+        return cents
+
+    async def checkout(self, order, run):
+        await self.steps_of_saga(self, order, run)
+        await run.sleep("packing", 8)
+
+    @property
+    def name(self):
+        return "pay" if self.is_new else "charge"
+
+    async def deploy(self, *, is_new=True):
+        await trio.sleep(1)
+        self.is_new = is_new
+        await self.kill()
+        await trio.sleep(8)
+
+
+async def declined(shop, order, run):
+    shop.error = Rejected()
+    with pytest.raises(Rejected):
+        await run.step(shop.name, order.charge, 500)
+
+
+FORMS = {
+    "step": lambda shop, order, run: run.step(shop.name, order.charge, 500),
+    "no arguments": lambda shop, order, run: run.step(shop.name, order.charge),
+    "record": lambda shop, order, run: run.step(shop.name, order.charge, Card("1")),
+    "partial": lambda shop, order, run: run.step(shop.name, partial(order.charge, n=5)),
+    "update": lambda shop, order, run: run.update(shop.name, order.charge, 500),
+    "child": lambda shop, order, run: shop.child(order, run, 500, name=shop.name),
+    "rejected": declined,
+}
+
+
+@Promise("renamed-step-stops-saga")
+@on_both_loops
+@pytest.mark.parametrize("form", FORMS)
+@once
+async def test_it_is_stuck_until_a_rollback(sim, caplog, form, loop):
+    shop = Shop(FORMS[form], loop)
+    await shop.start(sim)
+    await shop.deploy()
+    assert (len(shop.calls), shop.ends) == (1, [])
+    [error] = {record.fields["error"] for record in events(caplog, "task_stuck")}
+    assert "'charge'" in error
+    assert "has done the work of the new step 'pay'; give that step its old" in error
+    await shop.deploy(is_new=False)
+    assert (await shop.end()).outcome == "done"
+    assert len(shop.calls) == 1
+
+
+@Promise("renamed-step-stops-saga")
+@once
+async def test_a_step_whose_try_has_failed_gets_no_second_key(sim):
+    shop = Shop(FORMS["step"])
+    shop.error = TimeoutError()
+    await shop.start(sim)
+    await shop.deploy()
+    shop.error = None
+    await shop.deploy(is_new=False)
+    assert (await shop.end(within=600)).outcome == "done"
+    assert len({*shop.calls}) == 1
+
+
+@once
+async def test_an_operator_lets_an_inserted_equal_step_run(sim):
+    async def steps(shop, order, run):
+        for name in ["deposit"] * shop.is_new + ["charge"]:
+            await run.step(name, order.charge, 500)
+
+    shop = Shop(steps)
+    await shop.start(sim)
+    await shop.deploy()
+    assert len(shop.calls) == 1
+    await shop.repair("retry")
+    assert (await shop.end()).outcome == "done"
+    assert len(shop.calls) == len({*shop.calls}) == 2
+
+
+async def in_other_order(call, shop, order, run):
+    for item in sorted("ab", reverse=shop.is_new):
+        await run.step(f"serve {item}", *call(order, item))
+        await run.sleep(f"pause {item}", 3)
+
+
+async def repeated(shop, order, run):
+    for number in range(2):
+        await run.step(f"charge {number}", order.charge, 500)
+        await run.sleep(f"pause {number}", 3)
+
+
+async def in_branches(shop, order, run):
+    async def later():
+        await run.sleep("delay", 2)
+        await run.step("second", order.charge, 500)
+
+    await shop.together(later, partial(run.step, "first", order.charge, 500))
+
+
+def closure(order, item):
+    return [lambda: order.charge(item)]
+
+
+CORRECT = {
+    "repeated": repeated,
+    "branches": in_branches,
+    "no key": partial(in_other_order, lambda order, _: [order.draw]),
+    "records": partial(in_other_order, lambda order, x: [order.charge, Card(x)]),
+    "floats": partial(in_other_order, lambda order, x: [order.charge, ord(x) / 2]),
+    "keywords": partial(in_other_order, lambda order, x: [partial(order.charge, x=x)]),
+    "closures": partial(in_other_order, closure),
+}
+
+
+@pytest.mark.parametrize("form", CORRECT)
+@once
+async def test_alike_steps_stop_no_correct_saga(sim, caplog, form):
+    shop = Shop(CORRECT[form])
+    await shop.start(sim)
+    await shop.deploy()
+    assert (await shop.end(within=60)).outcome == "done"
+    assert len(shop.calls) == 2
+    assert not events(caplog, "task_stuck")
+
+
+@pytest.mark.parametrize("option", [{"secret": True}, {"is_saga": False}], ids=str)
+@once
+async def test_a_secret_saga_and_a_plain_task_store_no_digest(sim, option):
+    shop = Shop(FORMS["step"], **option)
+    await shop.start(sim)
+    await trio.sleep(3)
+    assert shop.steps()["charge"].notes.work is None
