@@ -4,7 +4,8 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
-from enum import Enum, StrEnum
+from enum import Enum, Flag, StrEnum
+from http import HTTPStatus
 from uuid import uuid4
 
 import pytest
@@ -12,8 +13,9 @@ import trio
 from pydantic import SecretStr
 
 from clusterkit import DurableEntity, GenServer, Rejected, TaskRun, call, register, saga
+from clusterkit.runtime import rejection_members
 from clusterkit.runtime.faults import fault_forms, from_fault
-from clusterkit.runtime.rejections import ORIGIN, TYPED
+from clusterkit.runtime.rejections import MEMBERS, ORIGIN, TYPED
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from tests.marks import few_seeds
@@ -113,9 +115,9 @@ async def test_in_calls_in_repeated_calls_and_in_stored_steps(sim, caplog):
     assert "task_stuck" not in caplog.text
 
 
-def form_of(error):
+def form_of(error, most=2**20):
     """Return the code, the details and the attributes that are sent for an error."""
-    codec = Codec(2**20)
+    codec = Codec(most)
     for form in fault_forms(error, codec.encode):
         try:
             data = codec.encode([m.FAULT, 0, *form])
@@ -160,13 +162,76 @@ def test_what_an_annotation_must_not_change():
     assert "sesame" not in repr(form)
     copy = arrived(*form)
     assert (copy.lines, type(copy.legacy)) == ((1, 2), str)
-    assert {copy.wrong, copy.unknown, copy.bare} == {"Why.FUNDS"}
+    assert {copy.wrong, copy.unknown, copy.bare} == {Why.FUNDS}
 
 
 @pytest.mark.parametrize("typed", [1, {"why": 1}, {"why": b"{"}, {"why": b'"LOST"'}])
 def test_an_attribute_that_does_not_fit_arrives_as_text(typed):
     code, details, attributes = form_of(declined())
     assert arrived(code, details, attributes | {TYPED: typed}).why == "Why.FUNDS"
+
+
+def with_copy(copy):
+    """Return the argument that arrives beside this tagged copy of it."""
+    return arrived("rejected", ["rejected", ["usual"]], {MEMBERS: {0: copy}}).args[0]
+
+
+def test_a_member_of_a_moved_enum_is_found_unless_it_has_a_namesake():
+    name = f"Moved{uuid4().hex}"  # the classes of an earlier run stay known
+    moved = Enum(name, "A B", module="new")
+    assert with_copy((f"old:{name}", "A")) is moved.A
+    namesake = Enum(name, "A", module="other")
+    assert with_copy((f"old:{name}", "A")) == "usual"
+    assert with_copy((f"old:{name}", "B")) is moved.B
+    assert with_copy((f"other:{name}", "A")) is namesake.A
+
+
+Access = Flag("Access", "READ")
+
+
+@pytest.mark.parametrize(
+    "copy",
+    [
+        *(
+            ("this:Unknown", "A"),
+            (f"{__name__}:Why", "LOST"),
+            (f"{__name__}:Access", 2),
+        ),
+        *((f"{__name__}:declined", "A"), (f"{__name__}:Why", []), (1, 2), (), ("a",)),
+        [(f"{__name__}:Why", "FUNDS"), ("this:Unknown", "A")],
+    ],
+    ids=repr,
+)
+def test_an_unknown_or_damaged_member_arrives_in_its_usual_form(copy):
+    assert with_copy(copy) == "usual"
+    assert "this" not in sys.modules  # the receiver has not imported it
+
+
+def test_an_imported_enum_is_found_without_a_search(monkeypatch):
+    monkeypatch.setattr(rejection_members, "_sent", {})
+    monkeypatch.delattr(rejection_members.MemberFinder, "_enums_by_name")
+    assert with_copy(("http:HTTPStatus", 410)) is HTTPStatus.GONE
+
+
+def test_members_that_do_not_fit_into_the_message_cost_no_attribute():
+    error = Mixed()
+    error.tiers, error.text = [Tier.PRO] * 50, "x" * 3000
+    copy = arrived(*form_of(error, 4096))
+    assert (type(copy), copy.tiers, copy.text) == (Mixed, ["pro"] * 50, error.text)
+
+
+def test_a_value_that_contains_itself_becomes_text_and_the_others_stay():
+    cycle = [Why.FUNDS]
+    cycle += cycle, cycle
+    copy = arrived(*form_of(Rejected(cycle, Why.FUNDS, 7)))
+    assert copy.args == (str(cycle), Why.FUNDS, 7)
+
+
+def test_the_value_of_a_member_and_a_secret_beside_it_are_not_sent():
+    key = Enum("Key", {"LIVE": "sesame"}).LIVE
+    form = form_of(Rejected(key, SecretStr("sesame"), [Why.FUNDS, SecretStr("sesame")]))
+    assert "sesame" not in repr(form)
+    assert arrived(*form).args[0] is key
 
 
 READER = """
@@ -176,10 +241,14 @@ class Declined(Rejected): pass
 code, details, attributes = {form!r}
 error = from_fault(code, details, {{}}, [attributes])
 assert type(error) is Declined
+assert "__class__" not in vars(error)
+assert error.bare == "Why.STOLEN"
 assert (error.why, error.tiers, error.__module__) == ("Why.FUNDS", ["pro"], "__main__")
 """
 
 
 def test_the_previous_release_reads_what_it_always_did(previous_release):
-    script = READER.format(form=form_of(declined()))
+    error = declined()
+    error.bare = Why.STOLEN
+    script = READER.format(form=form_of(error))
     subprocess.run([sys.executable, "-c", script], cwd=previous_release, check=True)

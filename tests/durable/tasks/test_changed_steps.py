@@ -35,7 +35,7 @@ async def test_an_open_step_of_another_verb_leaves_no_deadline(sim):
     ("value", "function", "error"),
     [
         (0, int, "until that is timed out"),
-        (1, lambda: 1, "no return annotation"),
+        (1, Exception, "Exception cannot be stored"),
     ],
 )
 @once

@@ -203,7 +203,7 @@ async def test_a_task_can_react_between_the_first_four_outcomes_of_a_commit(sim)
 async def test_a_plain_task_notes_no_timer_and_a_mistake_is_no_cancellation(sim):
     async def script(saga, run):
         with suppress(ConfigError):
-            await run.step("without annotation", lambda: 1)
+            await run.step("cannot be stored", Exception)
         with trio.move_on_after(0.5):
             await take(saga, run, "step", "a", 0)
             await trio.sleep_forever()

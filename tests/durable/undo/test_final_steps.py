@@ -219,29 +219,26 @@ async def test_only_a_refusal_at_the_first_try_keeps_nothing(sim, troubles, fina
 
 
 @on_both_loops
-@pytest.mark.parametrize("then", ["mend", "crash", "cancel", "early cancel", "doubt"])
+@pytest.mark.parametrize("is_cancelled", [False, True])
 @once
-async def test_a_refusal_that_cannot_be_stored_leaves_the_step_untried(sim, loop, then):
+async def test_a_refusal_that_wraps_an_error_lets_earlier_steps_be_undone(
+    sim, loop, is_cancelled
+):
     async def script(job, run):
         await job.book(run, "charge")
         await run.step("ship", ship, final=True)
 
     async def ship() -> None:
         await trip.sleep(1)
-        raise errors.pop(0)
+        trip.seen.append("refused")
+        raise Rejected(OSError("no such street"))
 
-    errors = [Rejected(OSError("no such street")), Rejected("no such street")]
-    if then == "doubt":
-        errors.insert(1, OSError("the answer is lost"))
     await (trip := Trip(sim, loop)).begin(script)
-    await trio.sleep(0.5 if then == "early cancel" else 1.2)
-    if then == "crash":
-        await trip.kill()
-    elif "cancel" in then:
+    await trio.sleep(0.5)
+    if is_cancelled:
         await trip.call("cancel")
-    outcome = "cancelled" if "cancel" in then else "failed"
-    rest = ("unknown", ["charge"]) if then == "doubt" else (None, ["charge", "-charge"])
-    assert await ended(trip) == (outcome, *rest)
+    outcome = "cancelled" if is_cancelled else "failed"
+    assert await ended(trip) == (outcome, None, ["charge", "refused", "-charge"])
 
 
 @Promise("cancel-waits-for-final-step")
