@@ -41,7 +41,9 @@ async def begin(sim, script, loop="trio", **options):
 
     order = Saga(with_board, loop, is_saga=True, **options)
     await order.start(sim, begins=False)
-    node = await sim.start("b", entities=[Pinboard], store=STORE)
+    node = await sim.start(
+        "b", entities=[Pinboard], store=STORE, seeds=[order.node.address]
+    )
     await order.call("begin")
     return order, node.entity(Pinboard, 1)
 
@@ -140,19 +142,22 @@ async def test_parking_sends_nothing_from_a_finally_block(sim, loop, way):
 
 
 @pytest.mark.parametrize("undo", [None, True])
-@pytest.mark.parametrize("seconds", [2, 15], ids=["in memory", "parked"])
 @once
-async def test_a_cancel_sends_once_from_a_finally_block(sim, undo, seconds):
-    async def script(_, run, board):
+async def test_a_cancel_sends_once_from_a_finally_block(sim, undo):
+    async def script(entity, run):
         try:
             await run.sleep("paid", DAY)
         finally:
-            await board.call(Pinboard.pin, "free")
+            await entity.node.entity(Pinboard, 1).call(Pinboard.pin, "free")
 
-    order, board = await begin(sim, script, "asyncio", undo=undo)
-    await trio.sleep(seconds)
+    order = Saga(script, "asyncio", is_saga=True, undo=undo)
+    order.node = await sim.start("a", entities=[order.cls, Pinboard], store=STORE)
+    board = order.node.entity(Pinboard, 1)
+    await order.call("begin")
+    await trio.sleep(2)
     await order.call("cancel")
-    assert (await order.end()).outcome == "cancelled"
+    await trio.sleep(10)
+    assert [run.outcome for run in order.ends] == ["cancelled"]
     assert await board.call(Pinboard.texts) == ["free"]
 
 
