@@ -150,7 +150,7 @@ def _is_shared(sent, seen):
     return sent is seen and type(sent).__hash__ is None
 
 
-def rows_for(sent, seen, role):
+def rows_for(sent, seen, role, *, is_annotated=True):
     """Return the rows that explain how a copy has arrived, or raise `Unlisted`."""
     if isinstance(seen, Failed):
         rows = {row for row, cls in refusals(sent) if _is(seen.error, cls, role)}
@@ -159,7 +159,7 @@ def rows_for(sent, seen, role):
         return rows
     if role == "rejection" and _has_become_text(sent, seen):
         return {Row.TEXT_IN_REJECTION}
-    return Comparison(is_annotated=role != "rejection").of(sent, seen)
+    return Comparison(keeps_members=is_annotated or role == "rejection").of(sent, seen)
 
 
 def _is(error, cls, role):
@@ -175,7 +175,7 @@ def _is(error, cls, role):
 
 def _has_become_text(sent, seen):
     is_kept = not any(refusals(sent)) and all(
-        type(part) in {*KEPT_IN_REJECTIONS, *REGISTERED} or is_plain_enum(part)
+        type(part) in {*KEPT_IN_REJECTIONS, *REGISTERED} or isinstance(part, Enum)
         for part in everything_in(sent)
     )
     if is_kept or type(seen) is not str:
@@ -186,8 +186,8 @@ def _has_become_text(sent, seen):
 class Comparison:
     """Compares the values and the types of two objects at each depth."""
 
-    def __init__(self, *, is_annotated):
-        self.is_annotated = is_annotated
+    def __init__(self, *, keeps_members):
+        self.keeps_members = keeps_members
 
     def of(self, sent, seen):
         """Return the rows that apply."""
@@ -207,7 +207,7 @@ class Comparison:
         raise Unlisted(sent, seen)
 
     def of_member(self, sent, seen):
-        is_plain = is_plain_enum(sent) and not self.is_annotated
+        is_plain = is_plain_enum(sent) and not self.keeps_members
         due = sent.value if is_plain else sent
         if type(seen) is not type(due) or seen != due:
             raise Unlisted(sent, seen)

@@ -242,7 +242,7 @@ def test_numpy_in_an_error_is_sent_as_text(head, value):
             codec.encode([*head, *fields])
             break
     assert fields[1:] == [
-        [error.code, ["7", str(value)]],
+        [error.code, [7, str(value)]],
         {"score": str(value), "count": 2},
     ]
     assert codec.encode([m.REPLY, 1, value]) == encode(value)
