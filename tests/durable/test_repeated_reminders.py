@@ -1,6 +1,9 @@
 """A repeated reminder is the same message, and the periods since then come in the next one."""
 
+import subprocess
+import sys
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 import trio
@@ -8,12 +11,14 @@ import trio
 from clusterkit import DurableEntity, Entity, Rejected, call
 from clusterkit.entities.reminders.schedule import Schedule, postponed, resumed
 from clusterkit.testing import simulated
+from tests.durable.kept_stores import until_rows
 from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import TIMEOUT, until
 
 once = simulated(seeds=[0])
 STORE = "app.db"
+CUTOFFS = "select 1 from ck_reminder where name = 'cutoff'"
 MINUTE = timedelta(minutes=1)
 
 
@@ -86,7 +91,7 @@ async def test_a_repeat_covers_the_same_periods(sim, trouble, every, late, is_du
     await billing.recover(sim)
     assert len(billing.tries) > 2
     assert billing.messages() == [(0, late), (late + 1, 2)]
-    assert not sim.store(STORE).execute("select 1 from ck_reminder where name='cutoff'")
+    assert not sim.store(STORE).execute(CUTOFFS)
 
 
 @pytest.mark.parametrize("is_durable", [True, False], ids=["durable", "plain"])
@@ -126,3 +131,26 @@ async def test_each_store_keeps_what_a_late_delivery_covers(store_url):
     assert first.missed >= 3
     assert billing.tries[1] == first
     assert next(one for one in billing.tries if one != first).due == following
+
+
+async def deliver_late_one(url):
+    billing = Billing(None)
+    async with node_with(url, entities=[billing.cls]) as node:
+        await until_rows(node, 0, CUTOFFS)
+        await until(lambda: billing.tries, TIMEOUT)
+    assert [one.missed for one in billing.tries] == [2]
+
+
+async def test_the_previous_release_delivers_a_reminder_that_has_a_cutoff(
+    sqlite_url, previous_release
+):
+    billing = Billing("error")
+    async with node_with(sqlite_url, entities=[billing.cls]) as node:
+        at = datetime.now(UTC) - 150 * MINUTE
+        await node.entity(billing.cls, "m").call(billing.cls.switch_on, at, 3600)
+        await until_rows(node, 1, CUTOFFS)
+        await until_rows(node, 1, "select 1 from ck_reminder where (stamp & 15) > 0")
+    paths = [str(previous_release), str(Path(__file__).parents[2])]
+    code = f"import sys, trio; sys.path[:0] = {paths}; import {__name__} as tests"
+    code += f"; trio.run(tests.deliver_late_one, {str(sqlite_url)!r})"
+    await trio.run_process([sys.executable, "-c", code], stdin=subprocess.DEVNULL)

@@ -116,12 +116,15 @@ def schedules(then):
     stamps = st.integers(-(2**55), 2**58 - 1)
     failures, has_mark = st.integers(0, 15), st.sampled_from([False])
     return st.builds(
-        Schedule, times, times, stamps, failures, times, crons, then, has_mark
+        Schedule, times, times, stamps, failures, times, crons, then, has_mark, times
     )
 
 
 @given(
-    schedules(st.none() | schedules(st.none()).map(lambda s: s._replace(retry=s.due)))
+    schedules(
+        st.none()
+        | schedules(st.none()).map(lambda s: s._replace(retry=s.due, cutoff=0))
+    )
 )
 def test_a_schedule_is_read_as_it_was_written(kept):
     rows = rows_of("alarm", ("k", "r"), kept)
