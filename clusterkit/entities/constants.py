@@ -80,10 +80,18 @@ class KindConstants:
         found: list[Any] = [each for _, each in self.places.values()]
         self._caches = [each for each in found if type(each) is _CACHE]
         self.watched_steps: Counter[str | None] = Counter()
+        self._added: set[int] = set()
         self._own: dict[str, set[int]] = {}
         self._seen = _seen.setdefault(runtime, {})
         if runtime.copies:
             self.note_taken("", found)
+
+    def add(self, constant: object, parts: Iterable[object]) -> None:
+        """Note a constant with all its parts, since the search may have stopped before them."""
+        if id(constant) not in self._added:
+            self._added.add(id(constant))
+            for part in parts:
+                self.places.setdefault(id(part), ("a constant", part))
 
     def cached(self) -> Places:
         """Return what the caches of `functools` among the constants hold now."""

@@ -8,7 +8,7 @@ from typing import Any
 
 import pydantic
 
-from clusterkit import Log, Rejected, Reminder, call
+from clusterkit import Log, Rejected, Reminder, TaskRun, call, saga
 
 from .harness import ACTORS, FLAT, PATIENCE, Goal, case, count_of, done, rows, visit
 
@@ -254,6 +254,72 @@ async def free_lock(bench, size):
     for number in range(size):
         await bench.keep(node.lock(f"held{number}"))
     await bench.time(visit, node.lock, "report")
+
+
+@dataclass
+class FlatItem:
+    sku: str
+    count: int
+
+
+@dataclass(slots=True)
+class SlottedItem:
+    sku: str
+    count: int
+
+
+@dataclass
+class TaggedItem:
+    sku: str
+    tags: list[str]
+
+
+@dataclass
+class NestedItem:
+    sku: str
+    part: FlatItem
+
+
+class ModelItem(pydantic.BaseModel):
+    sku: str
+    count: int
+
+
+STEP_ARGUMENTS = {
+    "flat": lambda skus: [FlatItem(sku, 1) for sku in skus],
+    "slots": lambda skus: [SlottedItem(sku, 1) for sku in skus],
+    "lists": lambda skus: [TaggedItem(sku, ["new", "red"]) for sku in skus],
+    "nested": lambda skus: [NestedItem(sku, FlatItem(sku, 1)) for sku in skus],
+    "models": lambda skus: [ModelItem(sku=sku, count=1) for sku in skus],
+    "dict": lambda skus: {sku: FlatItem(sku, 1) for sku in skus},
+}
+STEPS = 20
+
+
+async def step_with_records(make, bench, size):
+    records = make([f"sku-{number:06}" for number in range(size)])
+
+    class Batch(bench.base.DurableEntity[None], kind="batch"):
+        @saga(public=True)
+        async def work(self, run: TaskRun) -> None:
+            for number in range(STEPS):
+                await run.step(f"count {number}", self.count, records)
+
+        async def count(self, given) -> int:
+            return len(given)
+
+    async def work():
+        await batch.post(Batch.work)
+        await batch.result(Batch.work)
+
+    batch = await bench.entity(Batch)
+    await bench.time(work, per=STEPS)
+
+
+for shape, make in STEP_ARGUMENTS.items():
+    timed = partial(step_with_records, make)
+    timed.__doc__ = "A step of a saga, which copies and checks its records."
+    case(f"step.{shape}", 1, 2000, unit="records", on=("trio",))(timed)
 
 
 @case("lock.queue", 5, 100, unit="tasks", **COMMIT, on=ACTORS, goals=FLAT)

@@ -161,10 +161,15 @@ def result_of_a_step(shape, value):
 
 @walk(keeps_shared_parts=True, depth=4)
 def copies_for_a_step(shape, value):
+    kind, found = SimpleNamespace(cls=Shape), SimpleNamespace(places={})
+    entity = SimpleNamespace(kind=kind, constants=found)
+    commits = SimpleNamespace(is_saga=True, activation=entity)
+
     def copy_and_compare():
-        copies = TryCopies(SimpleNamespace(is_saga=True), shape.handler, [value])
+        copies = TryCopies(commits, shape.handler, [value])
         copies.require_unchanged(None)
 
+    copy_and_compare()  # the search for constants runs only once
     return copy_and_compare
 
 

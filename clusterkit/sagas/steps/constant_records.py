@@ -1,0 +1,94 @@
+"""Finds the instances of a record's class that are constants of the program's modules.
+
+The search of `entities/constants.py` runs for each kind, so a real node cuts it short, and it
+starts from the entity's class. But `plan is FREE` must not depend on the size of the program, or on
+where `FREE` is defined. So this search has no limit, and starts from all modules. In return it
+runs only for a class that a step would otherwise copy, and visits each module once.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from collections import deque
+from functools import lru_cache
+from types import MappingProxyType, ModuleType, SimpleNamespace
+from typing import Any, Final
+
+from clusterkit.entities.constants import LIBRARIES
+
+_HOLDERS: Final = (
+    *(dict, list, tuple, set, frozenset, deque),
+    *(MappingProxyType, SimpleNamespace),
+)
+
+
+class _ConstantRecords:
+    """What the modules hold of one class: in globals, containers, classes and their instances."""
+
+    def __init__(self, cls: type, entity_module: str) -> None:
+        self._cls = cls
+        self._packages = {_package_of(cls.__module__), _package_of(entity_module)}
+        self._found: dict[int, object] = {}
+        self._searched: dict[str, ModuleType] = {}
+
+    def current(self) -> dict[int, object]:
+        """Return the instances by `id`, after a search of the modules that are new."""
+        if (modules := sys.modules.copy()) != self._searched:
+            self._search(
+                [
+                    object.__getattribute__(module, "__dict__")  # loads no lazy module
+                    for name, module in modules.items()
+                    if module is not self._searched.get(name)
+                    and _package_of(name) not in sys.stdlib_module_names
+                    and _package_of(name) != "clusterkit"
+                    and issubclass(type(module), ModuleType)
+                ]
+            )
+            self._searched = modules
+        return self._found
+
+    def _search(self, level: list[Any]) -> None:
+        """Follow references as the garbage collector does, which runs no code of the program."""
+        seen: dict[int, object] = {}
+        is_entered: dict[int, bool] = {}  # by `id`, since a class may lack a hash
+        while level:
+            holders = []
+            for value in filter(gc.is_tracked, level):
+                cls = type(value)
+                if cls is self._cls:
+                    self._found[id(value)] = value
+                owner = value if issubclass(cls, type) else cls
+                if id(owner) not in is_entered:
+                    is_entered[id(owner)] = self._holds_constants(owner)
+                if is_entered[id(owner)] and id(value) not in seen:
+                    seen[id(value)] = value
+                    holders.append(value)
+            level = gc.get_referents(*holders)
+
+    def _holds_constants(self, cls: type) -> bool:
+        """Return whether to look into a class and its instances.
+
+        The objects of libraries are left out, since a node or a loop leads to all live data.
+        """
+        if issubclass(cls, _HOLDERS):
+            return True
+        name = str(getattr(cls, "__module__", ""))
+        if (package := _package_of(name)) == "clusterkit":
+            return False
+        if package in self._packages:
+            return True
+        file = getattr(sys.modules.get(name), "__file__", None)
+        return isinstance(file, str) and not file.startswith(LIBRARIES)
+
+
+_of_class: Final = lru_cache(256)(_ConstantRecords)
+
+
+def constant_records(cls: Any, entity_module: str) -> dict[int, object]:
+    """Return the instances of a class that modules hold, by `id`."""
+    return _of_class(cls, entity_module).current()
+
+
+def _package_of(module: str) -> str:
+    return module.partition(".")[0]

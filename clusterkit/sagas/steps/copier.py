@@ -1,0 +1,223 @@
+"""`Copier`: copies the containers and records in the arguments of one try.
+
+A step may get thousands of records. So the copier never takes them one by one. It takes all
+values of one class at once, and then each of their fields as a column. That leaves most loops to
+builtins.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import chain, islice
+from operator import is_
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.annotations.fields import is_named_tuple
+from clusterkit.sagas.steps.frozen_values import FrozenValues, by_class, is_tuple_like
+from clusterkit.sagas.steps.record_copies import RecordCopies
+from clusterkit.sagas.steps.record_layout import RecordLayout, layout_of
+from clusterkit.wire.values.encoded import IMMUTABLE, are_immutable
+from clusterkit.wire.values.mutable import CONTAINERS, has_identity
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+
+class Copier:
+    """Makes shallow copies first, and fills them in `finish`. So cycles need no recursion.
+
+    A container is *guarded* if the try must not change it, as in a record. A step may use up a
+    list that it gets, even if a record has the same list. So that list gets two copies.
+
+    Args:
+        without_constants: Returns those of some records of one class that are no constants.
+
+    Attributes:
+        records: The copies of records, in groups of one class.
+        guarded: The guarded copies of containers, likewise.
+    """
+
+    def __init__(self, without_constants: Callable[[list[Any]], list[Any]]) -> None:
+        self.records: list[RecordCopies] = []
+        self.guarded: list[list[Any]] = []
+        self._without_constants = without_constants
+        self._frozen = FrozenValues()
+        self._record_copies = _Known()
+        self._container_copies = {False: _Known(), True: _Known()}
+        self._unfilled: list[Callable[[], None]] = []
+        self._new_keys: list[tuple[list[Any], list[Any]]] = []
+
+    def copy(self, values: list[Any], *, is_guarded: bool) -> list[Any]:
+        """Return a copy for each value that needs one; the same list if none does."""
+        groups = by_class(values)
+        copies = {
+            cls: self._copy_group(cls, group, is_guarded=is_guarded)
+            for cls, group in groups.items()
+        }
+        if all(map(is_, copies.values(), groups.values())):
+            return values
+        if len(copies) == 1:
+            return copies.popitem()[1]
+        remaining = {cls: iter(group) for cls, group in copies.items()}
+        return [next(remaining[type(value)]) for value in values]
+
+    def copy_bound(self, value: Any) -> Any:
+        """Copy a named tuple, or an argument of a partial, only if there is a record in it."""
+        for part in within(value, lambda _: ()):
+            if layout_of(type(part)) and self._frozen.is_changeable(part):
+                return self.copy([value], is_guarded=True)[0]
+        return value
+
+    def finish(self) -> None:
+        """Replace the contents of all copies by copies."""
+        for fill in self._unfilled:  # the list grows meanwhile
+            fill()
+        self._unfilled.clear()  # it refers to this object
+        # A key comes last, since its hash may depend on its contents.
+        for containers, keys in self._new_keys:
+            _replace_keys(containers, iter(keys))
+
+    def _copy_group(
+        self, cls: Any, values: list[Any], *, is_guarded: bool
+    ) -> list[Any]:
+        if cls in CONTAINERS and (is_guarded or cls is not bytearray):
+            known = self._container_copies[is_guarded]
+            return known.once(
+                values, partial(self._copy_containers, is_guarded=is_guarded)
+            )
+        if layout := layout_of(cls):
+            return self._copy_records(layout, values)
+        if not is_tuple_like(cls) or are_immutable(chain.from_iterable(values)):
+            return values
+        if is_named_tuple(cls) and not is_guarded:
+            classes = {*map(type, chain.from_iterable(values))}
+            has_parts = any(_holds_items(each) or layout_of(each) for each in classes)
+            return [*map(self.copy_bound, values)] if has_parts else values
+        known = self._container_copies[is_guarded]
+        return known.once(values, partial(self._copy_tuples, is_guarded=is_guarded))
+
+    def _copy_records(self, layout: RecordLayout, records: list[Any]) -> list[Any]:
+        chosen = records
+        if layout.is_frozen:
+            chosen = self._frozen.changeable(layout.cls, chosen)
+        if chosen and (layout.is_frozen or has_identity(layout.cls)):
+            chosen = self._without_constants(chosen)
+        if not chosen:
+            return records
+        copies = self._record_copies.once(chosen, partial(self._new_records, layout))
+        if len(chosen) == len(records):
+            return copies
+        by_id = dict(zip(map(id, chosen), copies, strict=True))
+        return [*map(by_id.get, map(id, records), records)]
+
+    def _new_records(self, layout: RecordLayout, records: list[Any]) -> list[Any]:
+        self.records.append(group := RecordCopies(layout, records))
+        self._unfilled.append(partial(group.fill, partial(self.copy, is_guarded=True)))
+        return group.records
+
+    def _copy_containers(self, values: list[Any], *, is_guarded: bool) -> list[Any]:
+        copies = [*map(type(values[0]).copy, values)]
+        fill = partial(self._fill_containers, copies, is_guarded=is_guarded)
+        self._unfilled.append(fill)
+        if is_guarded:
+            self.guarded.append(copies)
+        return copies
+
+    def _copy_tuples(self, values: list[Any], *, is_guarded: bool) -> list[Any]:
+        old = [*chain.from_iterable(values)]
+        if (new := self.copy(old, is_guarded=is_guarded)) is old:
+            return values
+        cls, items = type(values[0]), iter(new)
+        build: Any = frozenset.__new__ if cls is frozenset else tuple.__new__
+        return [build(cls, islice(items, len(value))) for value in values]
+
+    def _fill_containers(self, copies: list[Any], *, is_guarded: bool) -> None:
+        cls = type(copies[0])
+        if cls is bytearray:
+            return
+        if cls is set or issubclass(cls, dict):
+            old = [*chain.from_iterable(copies)]
+            if (new := self.copy(old, is_guarded=is_guarded)) is not old:
+                self._new_keys.append((copies, new))
+            if cls is set:
+                return
+        contents = map(cls.values, copies) if issubclass(cls, dict) else copies
+        old = [*chain.from_iterable(contents)]
+        if (new := self.copy(old, is_guarded=is_guarded)) is not old:
+            _replace_items(copies, iter(new))
+
+
+class _Known:
+    """Gives each object one copy. Objects seldom occur twice, so until then a set is enough."""
+
+    def __init__(self) -> None:
+        self._seen: set[int] = set()
+        self._by_id: dict[int, Any] = {}
+        # Originals with their copies. This also keeps the originals' `id`s in use.
+        self._groups: list[tuple[list[Any], list[Any]]] = []
+        self._indexed = 0
+
+    def once(
+        self, values: list[Any], make: Callable[[list[Any]], list[Any]]
+    ) -> list[Any]:
+        """Return the copy of each value. `make` gets those that have none yet, each once."""
+        expected = len(self._seen) + len(values)
+        self._seen.update(map(id, values))
+        if len(self._seen) == expected:
+            self._groups.append((values, copies := make(values)))
+            return copies
+        known = self._index()
+        if new := [*{id(v): v for v in values if id(v) not in known}.values()]:
+            self._groups.append((new, make(new)))
+        return [*map(self._index().get, map(id, values))]
+
+    def _index(self) -> dict[int, Any]:
+        for originals, copies in self._groups[self._indexed :]:
+            self._by_id.update(zip(map(id, originals), copies, strict=True))
+        self._indexed = len(self._groups)
+        return self._by_id
+
+
+def _replace_items(containers: list[Any], items: Iterator[Any]) -> None:
+    """Give lists or deques the next items, or dicts the next values."""
+    for container in containers:
+        if isinstance(container, dict):
+            for key in [*container]:
+                container[key] = next(items)
+        else:
+            size = len(container)
+            container.clear()
+            container.extend(islice(items, size))
+
+
+def _replace_keys(containers: list[Any], keys: Iterator[Any]) -> None:
+    """Give dicts or sets the next keys. A record may compare by its identity."""
+    for container in containers:
+        contents: Any = [*islice(keys, len(container))]
+        if isinstance(container, dict):
+            contents = dict(zip(contents, container.values(), strict=True))
+        container.clear()
+        container.update(contents)
+
+
+def _holds_items(cls: Any) -> bool:
+    return cls in CONTAINERS or cls is frozenset or issubclass(cls, tuple)
+
+
+def items_of(value: Any) -> Sequence[Any]:
+    """Return the items of a container, with the keys of a dict; none for any other value."""
+    if not _holds_items(type(value)):
+        return ()
+    return [*value, *value.values()] if isinstance(value, dict) else [*value]
+
+
+def within(root: object, fields: Callable[[Any], Sequence[str]]) -> Iterator[object]:
+    """Yield a value, and what its containers and the `fields` of each class hold, at any depth."""
+    waiting: list[Any] = [root]
+    seen = set()
+    for value in waiting:
+        if type(value) not in IMMUTABLE and id(value) not in seen:
+            seen.add(id(value))
+            yield value
+            waiting += items_of(value)
+            waiting += [getattr(value, name, None) for name in fields(type(value))]

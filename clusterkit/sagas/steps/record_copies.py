@@ -1,0 +1,67 @@
+"""`RecordCopies`: the copies of some records of one class, and what they held before the try."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from clusterkit.sagas.steps.record_layout import RecordLayout
+
+
+class RecordCopies:
+    """The copies are shallow until `fill` has run.
+
+    Attributes:
+        records: The copies, in the order of their originals.
+    """
+
+    def __init__(self, layout: RecordLayout, originals: list[Any]) -> None:
+        self._layout = layout
+        self.records, self._dicts, self._slots = layout.shallow_copies(originals)
+
+    def fill(self, copy: Callable[[list[Any]], list[Any]]) -> None:
+        """Replace the values of each attribute by what `copy` returns, and remember them."""
+        for name, old in self._layout.columns(self._dicts).items():
+            if (new := copy(old)) is not old:
+                for contents, value in zip(self._dicts, new, strict=True):
+                    if value is not None:  # otherwise the attribute may be missing
+                        contents[name] = value
+        self._dicts = [*map(dict.copy, self._dicts)]
+        for slot, old in self._slots.items():
+            if (new := copy(old)) is not old:
+                self._layout.set_slot(self.records, slot, new)
+                self._slots[slot] = new
+
+    def attributes(self) -> Iterator[tuple[object, str, object]]:
+        """Yield each record with the name and the former value of each of its attributes."""
+        for record, contents in zip(self.records, self._dicts, strict=False):
+            for name, value in contents.items():
+                yield record, name, value
+        for slot, column in self._slots.items():
+            for record, value in zip(self.records, column, strict=True):
+                yield record, slot, value
+
+    def changes(self) -> Iterator[tuple[object, str]]:
+        """Yield each record that has changed, with the name of the attribute."""
+        layout, records = self._layout, self.records
+        if differ(dicts := layout.dicts(records), self._dicts):
+            for record, now, before in zip(records, dicts, self._dicts, strict=True):
+                for name in now | before if differ(now, before) else ():
+                    is_other = differ([now.get(name)], [before.get(name)])
+                    if is_other and not layout.is_cached(name):
+                        yield record, name
+        for slot, column in self._slots.items():
+            if differ(values := layout.slot_column(records, slot), column):
+                for record, value, old in zip(records, values, column, strict=True):
+                    if differ([value], [old]):
+                        yield record, slot
+
+
+def differ(one: object, other: object) -> bool:
+    """Compare two containers. Python skips the items that are the same object."""
+    try:
+        return one != other
+    except Exception:  # noqa: BLE001 - a replaced item may be an array, which has no truth
+        return True
