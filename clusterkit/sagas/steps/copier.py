@@ -1,4 +1,4 @@
-"""`Copier`: copies the containers and records in the arguments of one try.
+"""`ArgumentCopier`: copies the containers and records in the arguments of one try.
 
 A step may get thousands of records. So the copier never takes them one by one. It takes all
 values of one class at once, and then each of their fields as a column. That leaves most loops to
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
 
-class Copier:
+class ArgumentCopier:
     """Makes shallow copies first, and fills them in `finish`. So cycles need no recursion.
 
     A container is *guarded* if the try must not change it, as in a record. A step may use up a
