@@ -30,10 +30,10 @@ if TYPE_CHECKING:
 MOST_STEPS: Final = 20_000
 """The most events and objects that the watches of one handler look at on one host, in all."""
 
-_watches: Final[dict[Turn, _Watch]] = {}
+_watches: Final[dict[Turn, _TurnWatch]] = {}
 
 
-class _Watch:
+class _TurnWatch:
     """The parts of a state that something else has referred to during one turn.
 
     Attributes:
@@ -79,7 +79,7 @@ def begin_watch(turn: Turn) -> None:
     if turn.is_read_only or not hasattr(activation, "kept"):
         return
     activation.constants.note_own(activation.name, activation.kept.value)
-    if (watch := _Watch(turn)).spend(1):
+    if (watch := _TurnWatch(turn)).spend(1):
         _watches[turn] = watch
         if sys.gettrace() is None:
             sys.settrace(_observe)
