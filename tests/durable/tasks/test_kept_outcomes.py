@@ -173,7 +173,8 @@ async def test_a_later_failure_replaces_it_and_stays_for_30_days(sim, loop):
     await node.entity(cls, "posted").post(cls.send, "")
     with pytest.raises(Rejected, match="no address"):
         await node.entity(cls, "posted").result(cls.send)
-    assert len(await left_by_sweep(await later(sim, 30 * DAY - MARGIN))) == 1
+    # The failure has a row under its run key, and a copy as the latest result.
+    assert len(await left_by_sweep(await later(sim, 30 * DAY - MARGIN))) == 2
     assert await left_by_sweep(await later(sim, 2 * MARGIN)) == []
 
 

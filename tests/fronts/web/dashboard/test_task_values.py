@@ -30,7 +30,7 @@ async def bought(sim, key, **options):
     await checkout.buy(node, key)
     await trio.sleep(3)
     query = """select id from ck_task where kind = 'checkouts' union all
-    select id from ck_task_outcome where kind = 'checkouts'"""
+    select id from ck_task_outcome where id <> 0 and kind = 'checkouts'"""
     [(id_,)] = sim.store("app.db").execute(query)
     return Page(node), {"entities": "checkouts", "key": key, "task": str(id_)}
 
@@ -254,7 +254,7 @@ async def test_each_engine_reads_values_and_counts_a_parked_task_once(store_url)
         found = await timeline("checkouts/held", {"id": task["id"]})
         assert found["arguments"]["value"]["cents"] == 1999
         assert found["steps"][2]["result"]["value"]["holder"] == "packer of XL"
-        query = "select id from ck_task_outcome where kind = 'checkouts'"
+        query = "select id from ck_task_outcome where id <> 0 and kind = 'checkouts'"
         [(id_,)] = await read(lambda transaction: transaction.execute(query))
         ended = await timeline("checkouts/done", {"id": id_})
         assert ended["result"]["value"]["token"] == "*" * 10
