@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import trio
 
 from clusterkit.actors.secrecy import is_secret
+from clusterkit.sagas.cleanup.blocks import has_cut_cleanup, is_cleaning_up
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -59,7 +60,14 @@ class StepCommits:
             method rather than its undos.
         is_stopped: Whether that method has ended or is cancelled, so that no step or wait may
             continue. A shielded try that has begun may still finish, and store its outcome.
+        replays_cancel: Whether the run replays a cancelled saga; see `cleanup/`.
+        is_probe: Whether that replay stores nothing.
+        has_cut_cleanup: Whether the saga's cancel may have interrupted code under `finally`; None if
+            no cancel has interrupted the run.
     """
+
+    replays_cancel = is_probe = False
+    has_cut_cleanup: bool | None = None
 
     def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
         self.tasks = tasks
@@ -105,7 +113,20 @@ class StepCommits:
         # Do not test `record.is_running`: the turn that has cancelled the task may still be
         # rolled back.
         if not self.is_alive or self._is_refused or self.is_stopped:
+            self.note_interruption()
             raise self.run.no_turn()
+
+    def note_interruption(
+        self, error: BaseException | None = None, *, has_branches: bool = False
+    ) -> None:
+        """Record whether a cancel has interrupted the caller, or an error's code, under `finally`.
+
+        If branches outlive the method (`has_branches`), they may still come to such a block.
+        """
+        if self.is_saga and not self.record.is_wanted and not self.has_cut_cleanup:
+            self.has_cut_cleanup = has_branches or (
+                has_cut_cleanup(error) if error else is_cleaning_up()
+            )
 
     def begin_turn(self, settled: Latch, *, outlasts_stop: bool = False) -> Turn | None:
         """Begin a turn, and set `settled` after its commit. Return None if the task is over."""
@@ -216,3 +237,17 @@ class StepCommits:
         """End the waits for commits, since the run is over."""
         for settled in self._awaited:
             settled.set()
+
+
+class ProbeCommits(StepCommits):
+    """Drops the changes of a probe, which is a replay that stores nothing."""
+
+    is_probe = True
+
+    def queue(
+        self, change: Change, event: Latch | None = None, *, outlasts_stop: bool = False
+    ) -> None:
+        """Drop a change. If the run waits for its commit, it cannot go on."""
+        if event is not None:
+            self._is_refused = True
+            event.set()
