@@ -49,15 +49,17 @@ class ArgumentCopier:
 
     def copy(self, values: list[Any], *, is_guarded: bool) -> list[Any]:
         """Return a copy for each value that needs one; the same list if none does."""
+        if are_immutable(values):
+            return values
         groups = by_class(values)
+        if len(groups) == 1:
+            return self._copy_group(*groups.popitem(), is_guarded=is_guarded)
         copies = {
             cls: self._copy_group(cls, group, is_guarded=is_guarded)
             for cls, group in groups.items()
         }
         if all(map(is_, copies.values(), groups.values())):
             return values
-        if len(copies) == 1:
-            return copies.popitem()[1]
         remaining = {cls: iter(group) for cls, group in copies.items()}
         return [next(remaining[type(value)]) for value in values]
 
@@ -80,6 +82,8 @@ class ArgumentCopier:
     def _copy_group(
         self, cls: Any, values: list[Any], *, is_guarded: bool
     ) -> list[Any]:
+        if cls in IMMUTABLE:
+            return values
         if cls in CONTAINERS and (is_guarded or cls is not bytearray):
             known = self._container_copies[is_guarded]
             return known.once(
