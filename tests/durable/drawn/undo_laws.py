@@ -226,11 +226,16 @@ def tries_finish(saga):
 
 
 def cancel_stops(saga):
-    """After a cancel no try begins, but while it waits for a final step or its tail; then no final one."""
+    """After a cancel no try begins, but while it waits for a final step or its tail; then no final one.
+
+    The exception is a step under `finally`.
+    """
     journal = saga.journal
     for cancel in journal.all("cancelled", saga.run)[:1]:
         for entry in journal.all("began"):
             if entry.run != saga.run or entry.time <= cancel.time + MOMENT:
+                continue
+            if entry.name.endswith("cleanup"):
                 continue
             if entry.name in saga.finals:
                 first = journal.first("began", entry.name)
