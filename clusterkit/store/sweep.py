@@ -94,18 +94,21 @@ class Garbage(NamedTuple):
             transaction: Runs the statement.
             parameters: The parameters of that query.
         """
-        statement = self._removal(rows, "1", transaction)
-        parameters |= self.values
-        return len(transaction.execute_by_index(statement, step=STEP, **parameters))
+        return len(self.delete(rows, "1", transaction, **parameters))
 
-    def _removal(self, rows: str, result: str, transaction: Transaction) -> str:
-        return _REMOVE[transaction.dialect.engine].format(
+    def delete(
+        self, rows: str, result: str, transaction: Transaction, **parameters: Any
+    ) -> list[Row]:
+        """Do the work of `remove`; return the columns `result` of each removed row."""
+        statement = _REMOVE[transaction.dialect.engine].format(
             table=f"ck_{self.name}",
             key=", ".join(self.first),
             unused=f"({self.unused})",
             rows=rows,
             result=result,
         )
+        parameters |= self.values
+        return transaction.execute_by_index(statement, step=STEP, **parameters)
 
     def remove_oldest(self, least: int, transaction: Transaction) -> list[int]:
         """Remove up to `STEP` expired rows with `expires >= least`; return their `expires`.
@@ -113,10 +116,8 @@ class Garbage(NamedTuple):
         The table needs an index on `expires` with the condition `EXPIRING`.
         """
         rows = f"from ck_{self.name} where {EXPIRING} and expires >= :least and {self.unused}"
-        statement = self._removal(f"{rows} order by expires", "expires", transaction)
-        found = transaction.execute_by_index(
-            statement, step=STEP, least=least, **self.values
-        )
+        rows += " order by expires"
+        found = self.delete(rows, "expires", transaction, least=least)
         return [row[0] for row in found]
 
     async def remove_expired(self, database: Database) -> None:
