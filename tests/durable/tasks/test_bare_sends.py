@@ -3,17 +3,20 @@
 import asyncio  # noqa: TID251
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 
 import pytest
 import trio
 
 from clusterkit import DurableEntity, Rejected, aio, call, saga
+from clusterkit.durable.answers.expiry import add_index, prune
 from clusterkit.wire.durable_call import unwrap
+from tests.durable.answers.shops import prune_now
 from tests.durable.tasks.sagas import DAY, STORE, Saga, on_both_loops, once
 from tests.fronts.aio.running import HERE, on_asyncio
 from tests.promises import Promise
+from tests.store.nodes import node_with
 
 
 class Pinboard(DurableEntity[list[str]], kind="pinboard"):
@@ -142,23 +145,122 @@ async def test_parking_sends_nothing_from_a_finally_block(sim, loop, way):
 
 
 @pytest.mark.parametrize("undo", [None, True])
+@pytest.mark.parametrize("seconds", [2, 15], ids=["in memory", "parked"])
 @once
-async def test_a_cancel_sends_once_from_a_finally_block(sim, undo):
-    async def script(entity, run):
+async def test_a_cancel_sends_once_from_a_finally_block(sim, undo, seconds):
+    async def script(_, run, board):
         try:
             await run.sleep("paid", DAY)
         finally:
-            await entity.node.entity(Pinboard, 1).call(Pinboard.pin, "free")
+            await board.call(Pinboard.pin, "free")
 
-    order = Saga(script, "asyncio", is_saga=True, undo=undo)
-    order.node = await sim.start("a", entities=[order.cls, Pinboard], store=STORE)
-    board = order.node.entity(Pinboard, 1)
-    await order.call("begin")
-    await trio.sleep(2)
+    order, board = await begin(sim, script, "asyncio", undo=undo)
+    await trio.sleep(seconds)
     await order.call("cancel")
-    await trio.sleep(10)
-    assert [run.outcome for run in order.ends] == ["cancelled"]
+    assert (await order.end()).outcome == "cancelled"
     assert await board.call(Pinboard.texts) == ["free"]
+
+
+@pytest.mark.parametrize("undo", [None, True])
+@pytest.mark.parametrize("age", [2, 15], ids=["in memory", "parked"])
+@on_both_loops
+@once
+async def test_an_interrupted_cleanup_sends_each_message_once_and_in_its_time(
+    sim, loop, age, undo
+):
+    async def script(_, run, board):
+        await board.post(Pinboard.pin, "rent")
+        try:
+            await run.sleep("paid", DAY)
+        finally:
+            try:
+                await run.sleep("drain", DAY)
+            finally:
+                with trio.CancelScope(shield=True) if loop == "trio" else nullcontext():
+                    await board.call(Pinboard.pin, "free")
+
+    order, board = await begin(sim, script, loop, undo=undo)
+    await trio.sleep(age)
+    await order.call("cancel")
+    await trio.sleep(1)
+    await sim.stop("a")
+    order.node = await sim.restart("a")
+    await order.parked()
+    assert await board.call(Pinboard.texts) == ["rent"]
+    await sim.skip(DAY)
+    assert (await order.end()).outcome == "cancelled"
+    assert await board.call(Pinboard.texts) == ["rent", "free"]
+
+
+@once
+async def test_a_deleted_saga_has_no_cleanup_to_leave_its_message_to(sim):
+    async def script(_, run, board):
+        try:
+            try:
+                await run.sleep("paid", DAY)
+            finally:
+                await run.sleep("drain", 1)
+        finally:
+            await board.call(Pinboard.pin, "free")
+
+    order, board = await begin(sim, script, "asyncio")
+    await trio.sleep(2)
+    await order.call("remove")
+    await trio.sleep(2)
+    assert await board.call(Pinboard.texts) == ["free"]
+
+
+@Promise("bare-message-once")
+@once
+async def test_a_long_wait_repeats_no_message(sim):
+    async def script(_, run, board):
+        count = await board.call(Pinboard.pin, "gift")
+        await board.post(Pinboard.pin, "bonus")
+        await run.sleep("trial", 65 * DAY)
+        return count
+
+    order, board = await begin(sim, script)
+    await trio.sleep(15)
+    await sim.skip(32 * DAY)
+    await prune_now(order.node)
+    await sim.skip(
+        33 * DAY
+    )  # the keys have expired again, and the replay precedes a sweep
+    assert (await order.end(120)).result == 1
+    assert await board.call(Pinboard.texts) == ["gift", "bonus"]
+
+
+class Subscriber(DurableEntity[None], kind="subscriber"):
+    @saga(public=True)
+    async def welcome(self, run, seconds: float) -> None:
+        await self.node.entity(Pinboard, 1).call(Pinboard.pin, self.key)
+        await run.sleep("trial", seconds)
+
+
+@pytest.mark.parametrize("has_index", [False, True])
+async def test_the_sweep_keeps_only_the_keys_of_runs_that_exist(store_url, has_index):
+    async with node_with(store_url, entities=[Subscriber, Pinboard]) as node:
+        database, board = node.store.database(), node.entity(Pinboard, 1)
+        if has_index:
+            await add_index(database)
+        else:
+            await database.transact(
+                lambda t: t.execute("drop index if exists ck_answer_expires")
+            )
+        await node.entity(Subscriber, "a/b %").post(Subscriber.welcome, DAY)
+        await node.entity(Subscriber, "gone").post(Subscriber.welcome, 0)
+        await board.idempotent("(send) by hand").call(Pinboard.pin, "other")
+        with trio.fail_after(30):
+            while len(await board.call(Pinboard.texts)) < 3 or await database.read(
+                "select 1 from ck_task where key = 'gone'"
+            ):
+                await trio.sleep(0.02)
+        query = "select id, data from ck_answer where kind = 'pinboard'"
+        [waiting] = [row for row in await database.read(query) if "a/b %" in row[0]]
+        for days in 40, 80:
+            past = round((database.wall_clock() + days * DAY) * 1e6)
+            assert await prune(database, past) == has_index
+            assert await database.read(query) == [waiting]
 
 
 class Greeter(aio.DurableEntity[None], kind="greeter"):
