@@ -1,10 +1,13 @@
 """A renamed step that has used its idempotency key stops its saga, and no correct saga stops."""
 
+from contextlib import suppress
 from dataclasses import dataclass
+from enum import Enum
 from functools import partial
 
 import pytest
 import trio
+from pydantic import BaseModel
 
 from clusterkit import Rejected
 from tests.promises import Promise
@@ -137,12 +140,44 @@ async def in_branches(shop, order, run):
     await shop.together(later, partial(run.step, "first", order.charge, 500))
 
 
+async def retried(shop, order, run):
+    for number in range(2):
+        shop.error = None if number else Rejected()
+        with suppress(Rejected):
+            return await run.step(f"try {number}", order.charge, 500)
+        await run.sleep(f"pause {number}", 3)
+    return None
+
+
+async def inserted(shop, order, run):
+    if shop.is_new:
+        await run.step("deposit", order.charge, 100)
+    await run.step("charge", order.charge, 500)
+
+
+async def removed(shop, order, run):
+    if not shop.is_new:
+        await run.step("deposit", order.charge, 100)
+    await run.sleep("pause", 3)
+    await run.step("charge", order.charge, 500)
+
+
+async def children(shop, order, run):
+    for key in sorted("ab", reverse=shop.is_new):
+        await shop.child(order, run, 500, key=key, name=key)
+        await run.sleep(f"pause {key}", 3)
+
+
 def closure(order, item):
     return [lambda: order.charge(item)]
 
 
 CORRECT = {
     "repeated": repeated,
+    "retried": retried,
+    "inserted": inserted,
+    "removed": removed,
+    "children": children,
     "branches": in_branches,
     "no key": partial(in_other_order, lambda order, _: [order.draw]),
     "records": partial(in_other_order, lambda order, x: [order.charge, Card(x)]),
@@ -161,6 +196,71 @@ async def test_alike_steps_stop_no_correct_saga(sim, caplog, form):
     assert (await shop.end(within=60)).outcome == "done"
     assert len(shop.calls) == 2
     assert not events(caplog, "task_stuck")
+
+
+class Seat(BaseModel):
+    row: int
+
+
+Region = Enum("Region", "EAST WEST")
+REGIONS = frozenset(Region)
+
+ITEMS = {
+    "texts": ({"a", "b"}, "fee {}"),
+    "bare": ({"ann", "bob"}, "{}"),
+    "numbers": ({1, 11}, "seat{} fee"),
+    "members": (REGIONS, "fee {.name}"),
+    "records": ([Card("1"), Card("2")], "fee {.number}"),
+    "models": ([Seat(row=1), Seat(row=2)], "fee {.row}"),
+    "rows": ([{"id": "x"}, {"id": "y"}], "fee {[id]}"),
+}
+
+
+async def fees(items, pattern, shop, order, run):
+    for item in sorted(items, key=repr, reverse=shop.is_new):  # as a set may
+        await run.step(name := pattern.format(item), order.charge, 500)
+        await run.sleep(f"pause {name}", 3)
+
+
+async def fees_of_constant(shop, order, run):
+    for region in sorted(REGIONS, key=repr, reverse=shop.is_new):
+        await shop.child(order, run, 500, name=f"fee {region}")
+        await run.sleep(f"pause {region}", 3)
+
+
+LOOPS = {name: partial(fees, *form) for name, form in ITEMS.items()}
+LOOPS["constant"] = fees_of_constant
+
+
+@pytest.mark.parametrize(
+    ("form", "loop"), [*((form, "trio") for form in LOOPS), ("texts", "asyncio")]
+)
+@once
+async def test_equal_steps_may_come_in_another_order(sim, caplog, form, loop):
+    shop = Shop(LOOPS[form], loop)
+    await shop.start(sim)
+    await shop.deploy()
+    assert (await shop.end(within=60)).outcome == "done"
+    assert len(shop.calls) == 2
+    assert not events(caplog, "task_stuck")
+
+
+@Promise("renamed-step-stops-saga")
+@pytest.mark.parametrize("old", ["charge {id}", "fee {number}", "fee {id} once"])
+@once
+async def test_a_step_that_is_renamed_in_a_loop_stops_its_saga(sim, caplog, old):
+    async def steps(shop, order, run):
+        lines = [{"id": "a", "count": 1}, {"id": "b", "count": 2}]
+        lines[0]["all"] = lines
+        for number, line in enumerate(lines, 1):
+            pattern = "fee {id}" if shop.is_new else old
+            await run.step(pattern.format(number=number, **line), order.charge, 500)
+
+    shop = Shop(steps)
+    await shop.start(sim)
+    await shop.deploy()
+    assert len(shop.calls) == 2
+    assert events(caplog, "task_stuck")
 
 
 @pytest.mark.parametrize("option", [{"secret": True}, {"is_saga": False}], ids=str)
