@@ -3,12 +3,14 @@
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
 
 from clusterkit import DurableEntity, Entity, Rejected, call
+from clusterkit.entities.reminders import repairs, sql
 from clusterkit.entities.reminders.schedule import Schedule, postponed, resumed
 from clusterkit.testing import simulated
 from tests.durable.kept_stores import until_rows
@@ -27,6 +29,7 @@ class Billing:
 
     def __init__(self, trouble, *, is_durable=True):
         self.trouble, self.tries, self.ids, self.every_in_init = trouble, [], [], None
+        self.cancels, self.hosts = False, []
         billing = self
 
         class Meter(DurableEntity[None] if is_durable else Entity, kind="meter"):
@@ -41,6 +44,9 @@ class Billing:
             async def handle_reminder(self, reminder):
                 billing.tries.append(reminder)
                 billing.ids.append(self.message_id if is_durable else reminder.due)
+                billing.hosts.append(self.node.name)
+                if billing.cancels:
+                    await self.cancel_reminder("bill")
                 if billing.trouble == "error":
                     raise Rejected("the service is down")
                 if billing.trouble:
@@ -104,6 +110,66 @@ async def test_a_deploy_with_another_period_loses_none_of_the_old(sim, is_durabl
     assert billing.messages() == [(0, 0), (1, 2)]
     await until(lambda: len(billing.tries) == 4, 100)
     assert billing.tries[-1].every == timedelta(seconds=100)
+
+
+@Promise("repeated-reminder-is-the-same")
+@pytest.mark.parametrize("is_durable", [True, False], ids=["durable", "plain"])
+@once
+async def test_a_move_to_a_live_host_repeats_the_same_message(sim, is_durable):
+    billing = Billing("error", is_durable=is_durable)
+    await billing.begin(sim, 60, 2)
+    await trio.sleep(65)
+    old = sim.nodes["a"]
+    await sim.start("b", entities=[billing.cls], store=STORE, seeds=[old.address])
+    old.set_online(False)
+    await until(lambda: billing.hosts[-1] == "b", 300)
+    billing.trouble = None
+    await until(lambda: len(billing.messages()) == 2, 300)
+    minute = (sim.wall() - billing.at.timestamp()) // 60
+    assert billing.hosts[0] == "a"
+    assert billing.messages() == [(0, 2), (3, minute - 3)]
+
+
+@Promise("repeated-reminder-is-the-same")
+@pytest.mark.parametrize("every", [60, "* * * * *"])
+@once
+async def test_a_hook_that_has_cancelled_its_reminder_gets_the_same_repeat(sim, every):
+    billing = Billing("crash", is_durable=False)
+    billing.cancels = True
+    await billing.begin(sim, every, 2)
+    await trio.sleep(1)
+    await billing.recover(sim)
+    assert len(billing.tries) == 2
+    assert billing.messages() == [(0, 2)]
+    assert not sim.store(STORE).execute("select 1 from ck_reminder")
+
+
+@pytest.mark.parametrize("cron", ["", "UTC 0 2 * * *"], ids=["period", "cron"])
+async def test_a_late_claim_adds_no_row_behind_a_deletion(postgres, postgres_url, cron):
+    late = Schedule(1, 0 if cron else 60, 7, 0, 1, cron)
+    requests = [sql.ChangeRequest((key, "bill"), lambda *_: late) for key in "ab"]
+    async with node_with(postgres_url) as node:
+        database = node.store.database()
+        await database.transact(partial(sql.change_all, "meter", requests))
+        table = f"{database.location.prefix}reminder"
+        with postgres.connect() as eraser:
+            eraser.execute(f"begin; delete from {table} where key = 'a'")
+            claimed = await database.transact(partial(sql.claim, "meter", 10))
+        cutoffs = await database.read("select key from ck_reminder where name='cutoff'")
+    assert ([*claimed], cutoffs) == ([("b", "bill")], [("b\nbill",)])
+
+
+async def test_a_cutoff_is_not_listed_and_goes_with_its_entity(store_url):
+    billing = Billing("error", is_durable=False)
+    async with node_with(store_url, entities=[billing.cls]) as node:
+        at, database = datetime.now(UTC) - 150 * MINUTE, node.store.database()
+        await node.entity(billing.cls, "m").call(billing.cls.switch_on, at, 3600)
+        await until_rows(node, 1, CUTOFFS)
+        every, first = repairs.ReminderFilter(None, None), repairs.FullName("", "", "")
+        page = await database.transact(partial(repairs.select, every, first, 10))
+        assert [*page.reminders] == [("meter", "m", "bill")]
+        await node.store.delete("meter", "m")
+        assert not await database.read("select 1 from ck_reminder")
 
 
 def test_neither_a_release_nor_an_operator_makes_a_claim_the_first_again():

@@ -115,15 +115,16 @@ def schedules(then):
     crons = st.sampled_from(["", "UTC 0 8 * * *"])
     stamps = st.integers(-(2**55), 2**58 - 1)
     failures, has_mark = st.integers(0, 15), st.sampled_from([False])
-    return st.builds(
-        Schedule, times, times, stamps, failures, times, crons, then, has_mark, times
-    )
+    fields = times, times, stamps, failures, times, crons, then, has_mark, times
+    return st.builds(Schedule, *fields, st.none() | st.tuples(times, crons))
 
 
 @given(
     schedules(
         st.none()
-        | schedules(st.none()).map(lambda s: s._replace(retry=s.due, cutoff=0))
+        | schedules(st.none()).map(
+            lambda s: s._replace(retry=s.due, cutoff=0, cancelled=None)
+        )
     )
 )
 def test_a_schedule_is_read_as_it_was_written(kept):
