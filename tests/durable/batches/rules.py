@@ -128,10 +128,10 @@ def keep_rows_without_tasks(patch):
 
 
 @wraps(StepTries, "_call_with_timeout")
-def count_the_wait(within, tries, seconds):
+def count_the_wait(within, tries, copies, seconds):
     runner = tries._runner
     waited = runner.commits.runtime.now() - min(runner.waits.open.values())
-    return within(tries, seconds and max(seconds - waited, 0.001))
+    return within(tries, copies, seconds and max(seconds - waited, 0.001))
 
 
 def overlook(table):
