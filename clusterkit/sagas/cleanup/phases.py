@@ -122,6 +122,9 @@ def advance(tasks: DurableTasks, run: Run) -> bool:
         status = record.status._replace(stored_state=RUNNING)
         tasks.set_status(turn, record, status.with_level(HURRY))
         give_up_steps(tasks, turn, record)
+        for name, step in record.interrupted.items():  # each replay must reach these
+            if record.step(name) is None:
+                tasks.steps.save(turn, record, name, step.noted(cancelled=None))
         # Like the row `END`, this one is no step of the saga's method.
         row = Step(step_rows.CANCELLED, "end", runner.commits.clock.now())
         tasks.steps.save(turn, record, CLEANUP, row)

@@ -69,6 +69,13 @@ class Rental:
             def child(self, run, key):
                 return run.child(key, self.node.entity(Film, key), Film.render)
 
+            def ask_slowly(self):
+                return self.node.entity(Film, "other").call(Film.answer)
+
+            @call(read_only=True)
+            async def answer(self):
+                await pause(loop, 0.3)
+
             @call
             async def cancel(self):
                 await self.render.cancel()

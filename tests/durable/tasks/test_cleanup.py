@@ -184,6 +184,43 @@ async def test_a_loop_that_swallows_the_cancel_begins_no_step(sim, loop, caught)
 
 
 @Promise("cancel-stops-task")
+@on_both_loops
+@pytest.mark.parametrize("form", ["raise", "group", "swallow"])
+@once
+async def test_no_step_begins_in_a_handler_or_after_the_block(sim, loop, form):
+    async def reraise(film, run):
+        try:
+            await run.sleep("rest", DAY)
+        except BaseException:
+            await film.do(run, "report")
+            raise
+
+    async def catch_group(film, run):
+        try:
+            await run.sleep("rest", DAY)
+        except* BaseException:
+            await film.do(run, "report")
+
+    async def swallow(film, run):
+        with suppress(BaseException):
+            await run.sleep("rest", DAY)
+
+    async def script(film, run):
+        helper = {"raise": reraise, "group": catch_group, "swallow": swallow}[form]
+        for number in range(3):
+            try:
+                await helper(film, run)
+            finally:
+                await film.do(run, f"remove {number}")
+            await film.do(run, f"bill {number}")
+
+    rental = Rental(sim, script, loop)
+    await rental.begin()
+    await rental.cancel()
+    assert await rental.end() == ["remove 0", "hook cancelled"]
+
+
+@Promise("cancel-stops-task")
 @once
 async def test_an_older_branch_begins_no_step_beside_the_cleanup(sim):
     async def script(film, run):
