@@ -2,8 +2,9 @@
 
 The search of `entities/constants.py` runs for each kind, so a real node cuts it short, and it
 starts from the entity's class. But `plan is FREE` must not depend on the size of the program, or on
-where `FREE` is defined. So this search has no limit, and starts from all modules. In return it
-runs only for a class that a step would otherwise copy, and visits each module once.
+where `FREE` is defined. So this search starts from all modules, and skips only huge tables. In
+return it runs only for a class that a step would otherwise copy, and visits each module once. So
+it misses what a module or a cache gains later.
 """
 
 from __future__ import annotations
@@ -13,9 +14,17 @@ import sys
 from collections import deque
 from functools import lru_cache
 from types import MappingProxyType, ModuleType, SimpleNamespace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.constants import LIBRARIES
+from clusterkit.sagas.steps.copier import within
+from clusterkit.wire.values.mutable import record_fields
+
+if TYPE_CHECKING:
+    from clusterkit.entities.activation import Activation
+
+MOST_ENTRIES: Final = 50_000
+"""The search skips an object with more references, since it holds up the whole node meanwhile."""
 
 _HOLDERS: Final = (
     *(dict, list, tuple, set, frozenset, deque),
@@ -31,21 +40,26 @@ class _ConstantRecords:
         self._packages = {_package_of(cls.__module__), _package_of(entity_module)}
         self._found: dict[int, object] = {}
         self._searched: dict[str, ModuleType] = {}
+        self._newest = ""
 
     def current(self) -> dict[int, object]:
         """Return the instances by `id`, after a search of the modules that are new."""
-        if (modules := sys.modules.copy()) != self._searched:
+        # Comparing all modules would take longer than the rest of a step's copy.
+        newest, searched = self._newest, self._searched
+        is_same = sys.modules.get(newest) is searched.get(newest)
+        if not is_same or len(sys.modules) != len(searched):
+            modules = sys.modules.copy()
             self._search(
                 [
                     object.__getattribute__(module, "__dict__")  # loads no lazy module
                     for name, module in modules.items()
-                    if module is not self._searched.get(name)
+                    if module is not searched.get(name)
                     and _package_of(name) not in sys.stdlib_module_names
                     and _package_of(name) != "clusterkit"
                     and issubclass(type(module), ModuleType)
                 ]
             )
-            self._searched = modules
+            self._searched, self._newest = modules, next(reversed(modules))
         return self._found
 
     def _search(self, level: list[Any]) -> None:
@@ -53,7 +67,7 @@ class _ConstantRecords:
         seen: dict[int, object] = {}
         is_entered: dict[int, bool] = {}  # by `id`, since a class may lack a hash
         while level:
-            holders = []
+            following = []
             for value in filter(gc.is_tracked, level):
                 cls = type(value)
                 if cls is self._cls:
@@ -63,8 +77,9 @@ class _ConstantRecords:
                     is_entered[id(owner)] = self._holds_constants(owner)
                 if is_entered[id(owner)] and id(value) not in seen:
                     seen[id(value)] = value
-                    holders.append(value)
-            level = gc.get_referents(*holders)
+                    if len(held := gc.get_referents(value)) <= MOST_ENTRIES:
+                        following += held
+            level = following
 
     def _holds_constants(self, cls: type) -> bool:
         """Return whether to look into a class and its instances.
@@ -85,9 +100,19 @@ class _ConstantRecords:
 _of_class: Final = lru_cache(256)(_ConstantRecords)
 
 
-def constant_records(cls: Any, entity_module: str) -> dict[int, object]:
-    """Return the instances of a class that modules hold, by `id`."""
-    return _of_class(cls, entity_module).current()
+def without_constants(activation: Activation, records: list[Any]) -> list[Any]:
+    """Return those of some records of one class that are no constants."""
+    cls: Any = type(records[0])
+    of_modules = _of_class(cls, activation.kind.cls.__module__).current()
+    of_kind = activation.constants  # with what a factory gives to the entity
+    others = []
+    for record in records:
+        if (key := id(record)) in of_modules or key in of_kind.places:
+            # An update may put it into the state, which must not share its parts.
+            of_kind.add(record, within(record, record_fields))
+        else:
+            others.append(record)
+    return others
 
 
 def _package_of(module: str) -> str:

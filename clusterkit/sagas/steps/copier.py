@@ -7,20 +7,28 @@ builtins.
 
 from __future__ import annotations
 
-from functools import partial
-from itertools import chain, islice
+from collections import deque
+from itertools import chain, filterfalse, islice
 from operator import is_
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.annotations.fields import is_named_tuple
+from clusterkit.introspection import pause_collector, resume_collector
 from clusterkit.sagas.steps.frozen_values import FrozenValues, by_class, is_tuple_like
 from clusterkit.sagas.steps.record_copies import RecordCopies
 from clusterkit.sagas.steps.record_layout import RecordLayout, layout_of
 from clusterkit.wire.values.encoded import IMMUTABLE, are_immutable
-from clusterkit.wire.values.mutable import CONTAINERS, has_identity
+from clusterkit.wire.values.mutable import CONTAINERS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
+
+_FEW: Final = 4
+"""Up to this many values, it does not pay to group them by their classes."""
+
+MANY_VALUES: Final = 100
+"""From this many values on, the copier pauses the garbage collector. Thousands of new objects would
+start it again and again, and reach its oldest generation. That takes longer than the copying."""
 
 
 class ArgumentCopier:
@@ -42,26 +50,39 @@ class ArgumentCopier:
         self.guarded: list[list[Any]] = []
         self._without_constants = without_constants
         self._frozen = FrozenValues()
-        self._record_copies = _Known()
-        self._container_copies = {False: _Known(), True: _Known()}
-        self._unfilled: list[Callable[[], None]] = []
+        self._guarded_copies, self._free_copies = _Known(), _Known()
+        self._unfilled: deque[RecordCopies | tuple[list[Any], bool]] = deque()
         self._new_keys: list[tuple[list[Any], list[Any]]] = []
+        self._has_paused = False
 
-    def copy(self, values: list[Any], *, is_guarded: bool) -> list[Any]:
+    def copy(self, values: list[Any], *, is_guarded: bool = True) -> list[Any]:
         """Return a copy for each value that needs one; the same list if none does."""
-        if are_immutable(values):
+        if len(values) <= _FEW:
+            result = values
+            for index, value in enumerate(values):
+                if (cls := type(value)) not in IMMUTABLE:
+                    [new] = self._copy_group(cls, [value], is_guarded=is_guarded)
+                    if new is not value:
+                        result = [*result]
+                        result[index] = new
+            return result
+        if not (groups := by_class(values)):
             return values
-        groups = by_class(values)
+        if len(values) >= MANY_VALUES and not self._has_paused:
+            self._has_paused = pause_collector()
         if len(groups) == 1:
             return self._copy_group(*groups.popitem(), is_guarded=is_guarded)
-        copies = {
-            cls: self._copy_group(cls, group, is_guarded=is_guarded)
-            for cls, group in groups.items()
-        }
+        copies = {}
+        for cls, group in groups.items():
+            copies[cls] = self._copy_group(cls, group, is_guarded=is_guarded)
         if all(map(is_, copies.values(), groups.values())):
             return values
-        remaining = {cls: iter(group) for cls, group in copies.items()}
-        return [next(remaining[type(value)]) for value in values]
+        return _merged(values, copies)
+
+    def close(self) -> None:
+        """Resume the garbage collector, if this has paused it."""
+        if self._has_paused:
+            resume_collector()
 
     def copy_bound(self, value: Any) -> Any:
         """Copy a named tuple, or an argument of a partial, only if there is a record in it."""
@@ -72,23 +93,24 @@ class ArgumentCopier:
 
     def finish(self) -> None:
         """Replace the contents of all copies by copies."""
-        for fill in self._unfilled:  # the list grows meanwhile
-            fill()
-        self._unfilled.clear()  # it refers to this object
+        self._fill()
         # A key comes last, since its hash may depend on its contents.
         for containers, keys in self._new_keys:
             _replace_keys(containers, iter(keys))
 
+    def _fill(self) -> None:
+        while self._unfilled:
+            if isinstance(group := self._unfilled.popleft(), RecordCopies):
+                group.fill(self.copy)
+            else:
+                self._fill_containers(group[0], is_guarded=group[1])
+
     def _copy_group(
         self, cls: Any, values: list[Any], *, is_guarded: bool
     ) -> list[Any]:
-        if cls in IMMUTABLE:
-            return values
+        known = self._guarded_copies if is_guarded else self._free_copies
         if cls in CONTAINERS and (is_guarded or cls is not bytearray):
-            known = self._container_copies[is_guarded]
-            return known.once(
-                values, partial(self._copy_containers, is_guarded=is_guarded)
-            )
+            return known.once(values, self._copy_containers, is_guarded)
         if layout := layout_of(cls):
             return self._copy_records(layout, values)
         if not is_tuple_like(cls) or are_immutable(chain.from_iterable(values)):
@@ -97,41 +119,41 @@ class ArgumentCopier:
             classes = {*map(type, chain.from_iterable(values))}
             has_parts = any(_holds_items(each) or layout_of(each) for each in classes)
             return [*map(self.copy_bound, values)] if has_parts else values
-        known = self._container_copies[is_guarded]
-        return known.once(values, partial(self._copy_tuples, is_guarded=is_guarded))
+        return known.once(values, self._copy_tuples, is_guarded)
 
     def _copy_records(self, layout: RecordLayout, records: list[Any]) -> list[Any]:
         chosen = records
         if layout.is_frozen:
             chosen = self._frozen.changeable(layout.cls, chosen)
-        if chosen and (layout.is_frozen or has_identity(layout.cls)):
+        if chosen and layout.keeps_constants:
             chosen = self._without_constants(chosen)
         if not chosen:
             return records
-        copies = self._record_copies.once(chosen, partial(self._new_records, layout))
+        copies = self._guarded_copies.once(chosen, self._new_records, layout)
         if len(chosen) == len(records):
             return copies
         by_id = dict(zip(map(id, chosen), copies, strict=True))
         return [*map(by_id.get, map(id, records), records)]
 
-    def _new_records(self, layout: RecordLayout, records: list[Any]) -> list[Any]:
+    def _new_records(self, records: list[Any], layout: RecordLayout) -> list[Any]:
         self.records.append(group := RecordCopies(layout, records))
-        self._unfilled.append(partial(group.fill, partial(self.copy, is_guarded=True)))
+        self._unfilled.append(group)
         return group.records
 
-    def _copy_containers(self, values: list[Any], *, is_guarded: bool) -> list[Any]:
+    def _copy_containers(self, values: list[Any], is_guarded: bool) -> list[Any]:  # noqa: FBT001 - for `once`
         copies = [*map(type(values[0]).copy, values)]
-        fill = partial(self._fill_containers, copies, is_guarded=is_guarded)
-        self._unfilled.append(fill)
+        self._unfilled.append((copies, is_guarded))
         if is_guarded:
             self.guarded.append(copies)
         return copies
 
-    def _copy_tuples(self, values: list[Any], *, is_guarded: bool) -> list[Any]:
+    def _copy_tuples(self, values: list[Any], is_guarded: bool) -> list[Any]:  # noqa: FBT001 - for `once`
         old = [*chain.from_iterable(values)]
         if (new := self.copy(old, is_guarded=is_guarded)) is old:
             return values
         cls, items = type(values[0]), iter(new)
+        if cls is frozenset:
+            self._fill()  # the hash of an item may depend on its contents
         build: Any = frozenset.__new__ if cls is frozenset else tuple.__new__
         return [build(cls, islice(items, len(value))) for value in values]
 
@@ -162,17 +184,21 @@ class _Known:
         self._indexed = 0
 
     def once(
-        self, values: list[Any], make: Callable[[list[Any]], list[Any]]
+        self,
+        values: list[Any],
+        make: Callable[[list[Any], Any], list[Any]],
+        how: object,
     ) -> list[Any]:
-        """Return the copy of each value. `make` gets those that have none yet, each once."""
+        """Return the copy of each value. `make` gets those without one, each once, and `how`."""
         expected = len(self._seen) + len(values)
         self._seen.update(map(id, values))
         if len(self._seen) == expected:
-            self._groups.append((values, copies := make(values)))
+            self._groups.append((values, copies := make(values, how)))
             return copies
         known = self._index()
-        if new := [*{id(v): v for v in values if id(v) not in known}.values()]:
-            self._groups.append((new, make(new)))
+        by_id = dict(zip(map(id, values), values, strict=True))
+        if new := [*map(by_id.get, filterfalse(known.__contains__, by_id))]:
+            self._groups.append((new, make(new, how)))
         return [*map(self._index().get, map(id, values))]
 
     def _index(self) -> dict[int, Any]:
@@ -180,6 +206,12 @@ class _Known:
             self._by_id.update(zip(map(id, originals), copies, strict=True))
         self._indexed = len(self._groups)
         return self._by_id
+
+
+def _merged(values: list[Any], copies: dict[Any, list[Any]]) -> list[Any]:
+    """Return the copies of each class in the order of the values."""
+    remaining = {cls: iter(group) for cls, group in copies.items()}
+    return [next(remaining[type(value)]) for value in values]
 
 
 def _replace_items(containers: list[Any], items: Iterator[Any]) -> None:

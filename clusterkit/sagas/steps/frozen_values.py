@@ -23,8 +23,9 @@ class FrozenValues:
 
     def changeable(self, cls: Any, records: list[Any]) -> list[Any]:
         """Return those of some frozen records of one class that hold mutable data."""
-        columns = _parts(cls, records)
-        if any(_are_mutable(column) for column in columns):
+        if not (columns := _parts(cls, records)):
+            return []
+        if any(map(_are_mutable, columns)):
             return records
         if not self._is_any_changeable(columns):
             return []
@@ -93,7 +94,8 @@ def _are_mutable(values: list[Any]) -> bool:
 
 def _parts(cls: Any, values: list[Any]) -> list[list[Any]]:
     if layout := layout_of(cls):
-        columns = layout.columns(layout.dicts(values)) | layout.slot_columns(values)
-        # What a `cached_property` has added must not decide whether a record is copied.
-        return [columns[name] for name in columns if not layout.is_cached(name)]
+        columns = layout.columns(layout.dicts(values))
+        for slot in layout.slots:
+            columns[slot] = layout.slot_column(values, slot)
+        return [columns[name] for name in columns if layout.is_field(name)]
     return [[*chain.from_iterable(values)]]

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from clusterkit.sagas.steps.record_layout import RecordLayout
+    from clusterkit.sagas.steps.record_layout import Columns, RecordLayout
 
 
 class RecordCopies:
@@ -19,16 +19,21 @@ class RecordCopies:
 
     def __init__(self, layout: RecordLayout, originals: list[Any]) -> None:
         self._layout = layout
-        self.records, self._dicts, self._slots = layout.shallow_copies(originals)
+        self.records, self._dicts = layout.shallow_copies(originals)
+        self._slots: Columns = {}
+        for slot in layout.slots:
+            self._slots[slot] = column = layout.slot_column(originals, slot)
+            layout.set_slot(self.records, slot, column)
 
     def fill(self, copy: Callable[[list[Any]], list[Any]]) -> None:
         """Replace the values of each attribute by what `copy` returns, and remember them."""
-        for name, old in self._layout.columns(self._dicts).items():
+        dicts = self._dicts
+        for name, old in self._layout.columns(dicts).items():
             if (new := copy(old)) is not old:
-                for contents, value in zip(self._dicts, new, strict=True):
+                for contents, value in zip(dicts, new, strict=True):
                     if value is not None:  # otherwise the attribute may be missing
                         contents[name] = value
-        self._dicts = [*map(dict.copy, self._dicts)]
+        self._dicts = [*map(dict.copy, dicts)]
         for slot, old in self._slots.items():
             if (new := copy(old)) is not old:
                 self._layout.set_slot(self.records, slot, new)

@@ -2,10 +2,14 @@
 
 A record is a dataclass, model or attrs class that can be sent. One that can only be stored counts
 too, unless it compares by identity, or is mutable and has a hash: that may be a service.
+
+A model's private attributes are not stored, and may hold a cache or a client. So a copy shares them
+with its original.
 """
 
 from __future__ import annotations
 
+import dataclasses
 from collections import deque
 from copy import copy
 from enum import Enum
@@ -13,16 +17,14 @@ from functools import lru_cache
 from itertools import repeat, starmap
 from operator import attrgetter
 from types import MemberDescriptorType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from clusterkit.annotations.fields import is_model
 from clusterkit.errors import ConfigError
 from clusterkit.wire.state.result import codec_of_type
+from clusterkit.wire.values.encoded import IMMUTABLE
 from clusterkit.wire.values.mutable import has_identity, is_mutable, record_fields
 from clusterkit.wire.values.registration import sent_fields
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 Columns: TypeAlias = dict[str, list[Any]]
 """For the name of each attribute, its value in each of some records."""
@@ -31,7 +33,8 @@ _UNSET: Final = object()
 """Stands for the value of an empty slot."""
 
 _GIVEN: Final = "__pydantic_fields_set__"
-_MODEL_SLOTS: Final = ("__pydantic_extra__", "__pydantic_private__")
+_EXTRA: Final = "__pydantic_extra__"
+_PRIVATE: Final = "__pydantic_private__"
 _dict_of: Final = attrgetter("__dict__")
 
 
@@ -41,88 +44,99 @@ class RecordLayout:
     Attributes:
         cls: The class.
         is_frozen: Whether the class refuses assignments.
+        keeps_constants: Whether a constant of the class is passed as itself.
         is_data: Whether the class is a record even if it cannot be sent.
+        slots: The names of the slots with contents, each with the function that sets it.
     """
 
     def __init__(self, cls: Any) -> None:
         self.cls, self.is_frozen = cls, not is_mutable(cls)
+        self.keeps_constants = self.is_frozen or has_identity(cls)
         may_be_data = not has_identity(cls) and (self.is_frozen or cls.__hash__ is None)
         self.is_data = may_be_data and _can_be_stored(cls)
-        all_slots = {
-            name
+        setters = {
+            name: member.__set__
             for base in cls.__mro__
             for name, member in vars(base).items()
             if type(member) is MemberDescriptorType
             and getattr(cls, name, None) is member
         }
-        names = _MODEL_SLOTS if is_model(cls) else record_fields(cls)
-        self._slots = [name for name in names if name in all_slots]
-        self._may_be_empty = () if is_model(cls) else self._slots
-        self._setters = {name: getattr(cls, name).__set__ for name in all_slots}
-        for base in reversed(cls.__mro__):
-            if hasattr(descriptor := vars(base).get("__dict__"), "__set__"):
-                self._setters["__dict__"] = descriptor.__set__
+        names = record_fields(cls)
+        if is_model(cls):
+            names = (_EXTRA,) if cls.model_config.get("extra") == "allow" else ()
+        self.slots = {name: setters[name] for name in names if name in setters}
+        self._compared = _compared_fields(cls)
         own_copy = getattr(getattr(cls, "__copy__", None), "__qualname__", None)
         self._is_plain = (
             cls.__new__ is object.__new__
-            and all_slots <= {*self._slots, _GIVEN}
-            and (not all_slots or own_copy in (None, "BaseModel.__copy__"))
+            and setters.keys() <= {*self.slots, _GIVEN, _EXTRA, _PRIVATE}
+            and (not setters or own_copy in (None, "BaseModel.__copy__"))
         )
+        self._setters = setters
+        for base in reversed(cls.__mro__):
+            if hasattr(descriptor := vars(base).get("__dict__"), "__set__"):
+                setters["__dict__"] = descriptor.__set__
+
+    def shallow_copies(
+        self, records: list[Any]
+    ) -> tuple[list[Any], list[dict[str, Any]]]:
+        """Return a copy of each record, whose `slots` may still be empty, and their `dicts`.
+
+        For most classes this takes a fraction of the time of `copy`.
+        """
+        if not self._is_plain:
+            copies = [*map(copy, records)]
+            return copies, self.dicts(copies)
+        setters = self._setters
+        copies = [*starmap(object.__new__, repeat((self.cls,), len(records)))]
+        if dicts := [*map(dict.copy, self.dicts(records))]:
+            deque(starmap(setters["__dict__"], zip(copies, dicts, strict=True)), 0)
+        if _GIVEN in setters:
+            set_given, set_extra = setters[_GIVEN], setters[_EXTRA]
+            set_private = setters[_PRIVATE]
+            for new, model in zip(copies, records, strict=True):
+                set_given(new, model.__pydantic_fields_set__.copy())
+                set_extra(new, model.__pydantic_extra__)
+                set_private(new, model.__pydantic_private__)
+        return copies, dicts
 
     def dicts(self, records: list[Any]) -> list[dict[str, Any]]:
         """Return the `__dict__` of each record; none if the class has only slots."""
         return [*map(_dict_of, records)] if "__dict__" in self._setters else []
 
     def columns(self, dicts: list[dict[str, Any]]) -> Columns:
-        """Return the values of each attribute, with None where a `__dict__` lacks it."""
-        names = sorted(set().union(*dicts))
-        return {name: [*map(dict.get, dicts, repeat(name))] for name in names}
+        """Return the values of each attribute, with None where a `__dict__` lacks it.
 
-    def slot_columns(self, records: list[Any]) -> Columns:
-        """Return the values of each slot."""
-        return {slot: self.slot_column(records, slot) for slot in self._slots}
+        The scalars of a single record are left out.
+        """
+        columns = {}
+        if len(dicts) == 1:  # the usual step
+            for name, value in dicts[0].items():
+                if type(value) not in IMMUTABLE:
+                    columns[name] = [value]
+        elif dicts:
+            for name in sorted(set().union(*dicts)):
+                columns[name] = [*map(dict.get, dicts, repeat(name))]
+        return columns
 
     def slot_column(self, records: list[Any], slot: str) -> list[Any]:
         """Return the values of one slot."""
-        return [*map(getattr, records, repeat(slot), repeat(_UNSET))]
+        return [getattr(record, slot, _UNSET) for record in records]
 
-    def set_slot(self, records: list[Any], slot: str, values: Iterable[Any]) -> None:
+    def set_slot(self, records: list[Any], slot: str, values: list[Any]) -> None:
         """Give each record the next value, also if its class is frozen or validates."""
-        pairs: Iterable[Any] = zip(records, values, strict=True)
-        if slot in self._may_be_empty:
-            pairs = (pair for pair in pairs if pair[1] is not _UNSET)
-        deque(starmap(self._setters[slot], pairs), maxlen=0)
+        set_value = self.slots[slot]
+        for record, value in zip(records, values, strict=True):
+            if value is not _UNSET:
+                set_value(record, value)
+
+    def is_field(self, name: str) -> bool:
+        """Return whether an attribute is compared or sent. Any other may be a cache."""
+        return name in self._compared or name in sent_fields(self.cls)
 
     def is_cached(self, name: str) -> bool:
         """Return whether an attribute is a `cached_property`, which appears when it is read."""
         return hasattr(getattr(self.cls, name, None), "func")
-
-    def shallow_copies(
-        self, records: list[Any]
-    ) -> tuple[list[Any], list[dict[str, Any]], Columns]:
-        """Return what `copy` would for each record, with the `dicts` and the slots that can change.
-
-        For most classes this takes a fraction of the time of `copy`.
-        """
-        if not self._is_plain:
-            copies = [*map(copy, records)]
-            return copies, self.dicts(copies), self.slot_columns(copies)
-        copies = [*starmap(object.__new__, repeat((self.cls,), len(records)))]
-        if dicts := [*map(dict.copy, self.dicts(records))]:
-            self.set_slot(copies, "__dict__", dicts)
-        columns = self.slot_columns(records)
-        for slot, column in columns.items():
-            self.set_slot(copies, slot, column)
-        if is_model(self.cls):
-            given = map(attrgetter(_GIVEN), records)
-            self.set_slot(copies, _GIVEN, map(set.copy, given))
-            # A model without extra or private attributes cannot gain any.
-            columns = {
-                slot: column
-                for slot, column in columns.items()
-                if column.count(None) < len(column)
-            }
-        return copies, dicts, columns
 
 
 def layout_of(cls: Any) -> RecordLayout | None:
@@ -138,6 +152,14 @@ def _layout_of(cls: Any) -> RecordLayout | None:
     if is_mapped or issubclass(cls, Enum) or not (is_model(cls) or record_fields(cls)):
         return None
     return RecordLayout(cls)
+
+
+def _compared_fields(cls: Any) -> set[str]:
+    if is_model(cls):
+        return {*record_fields(cls), _EXTRA}
+    if dataclasses.is_dataclass(cls):
+        return {field.name for field in dataclasses.fields(cls) if field.compare}
+    return {field.name for field in cls.__attrs_attrs__ if field.eq}
 
 
 def _can_be_stored(cls: Any) -> bool:

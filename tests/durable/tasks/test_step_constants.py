@@ -9,6 +9,7 @@ from pydantic import BaseModel
 
 from clusterkit import DurableEntity, TaskRun, call, register, saga
 from clusterkit.entities.constants import MOST_CONSTANTS
+from clusterkit.sagas.steps.constant_records import MOST_ENTRIES, _ConstantRecords
 from tests.durable.tasks.sagas import once
 from tests.store.nodes import node_with
 
@@ -125,3 +126,14 @@ async def test_a_constant_is_itself_in_a_simulation(sim, monkeypatch):
 async def test_a_constant_is_itself_on_a_real_node(tmp_path, monkeypatch):
     async with node_with(tmp_path / "store.db", entities=subscribers()) as node:
         await check_constants(node, monkeypatch)
+
+
+def test_the_search_skips_a_huge_table_and_finds_what_is_beside_it(monkeypatch):
+    search = _ConstantRecords(Tariff, __name__)
+    for _ in range(2):  # the second module replaces the first
+        module = ModuleType(LATE)
+        module.TABLE = [Tariff([])] * (MOST_ENTRIES + 1)
+        module.BY_NAME = {"trial": Tariff([])}
+        monkeypatch.setitem(sys.modules, LATE, module)
+        assert id(module.BY_NAME["trial"]) in search.current()
+        assert id(module.TABLE[0]) not in search.current()
