@@ -158,15 +158,15 @@ class ArgumentCopier:
         return [build(cls, islice(items, len(value))) for value in values]
 
     def _fill_containers(self, copies: list[Any], *, is_guarded: bool) -> None:
-        cls = type(copies[0])
+        cls: Any = type(copies[0])
         if cls is bytearray:
             return
         if cls is set or issubclass(cls, dict):
             old = [*chain.from_iterable(copies)]
             if (new := self.copy(old, is_guarded=is_guarded)) is not old:
                 self._new_keys.append((copies, new))
-            if cls is set:
-                return
+        if cls is set:
+            return
         contents = map(cls.values, copies) if issubclass(cls, dict) else copies
         old = [*chain.from_iterable(contents)]
         if (new := self.copy(old, is_guarded=is_guarded)) is not old:

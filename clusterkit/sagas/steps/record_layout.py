@@ -74,7 +74,8 @@ class RecordLayout:
         )
         self._setters = setters
         for base in reversed(cls.__mro__):
-            if hasattr(descriptor := vars(base).get("__dict__"), "__set__"):
+            descriptor: Any = vars(base).get("__dict__")
+            if hasattr(descriptor, "__set__"):
                 setters["__dict__"] = descriptor.__set__
 
     def shallow_copies(
