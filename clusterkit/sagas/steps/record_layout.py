@@ -74,9 +74,8 @@ class RecordLayout:
         )
         self._setters = setters
         for base in reversed(cls.__mro__):
-            descriptor: Any = vars(base).get("__dict__")
-            if hasattr(descriptor, "__set__"):
-                setters["__dict__"] = descriptor.__set__
+            if set_dict := getattr(vars(base).get("__dict__"), "__set__", None):
+                setters["__dict__"] = set_dict
 
     def shallow_copies(
         self, records: list[Any]
