@@ -55,7 +55,7 @@ class RecordLayout:
         may_be_data = not has_identity(cls) and (self.is_frozen or cls.__hash__ is None)
         self.is_data = may_be_data and _can_be_stored(cls)
         setters = {
-            name: member.__set__
+            name: getattr(cls, name).__set__
             for base in cls.__mro__
             for name, member in vars(base).items()
             if type(member) is MemberDescriptorType
