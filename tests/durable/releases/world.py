@@ -223,7 +223,7 @@ class ReleaseWorld(World):
         is_undisturbed = not (schedule.faults or schedule.spike)
         self.audit = Audit(schedule.works, self.log, is_undisturbed=is_undisturbed)
         self.bank, self.clerks = Bank(lambda: self.age), {}
-        self.offices = OfficeAudit(self.audit, self.bank, self.clerks)
+        self.offices = OfficeAudit(self.audit, self.bank, self.clerks, self.story)
         self.began, self.awake_until = sim.wall(), 0.0
         self.supervisor, self.skipping = None, trio.CancelScope()
 
