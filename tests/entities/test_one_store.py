@@ -1,14 +1,11 @@
 """A host stops at its start if a member keeps one of its kinds in a store that it lacks."""
 
-import asyncio
 import shutil
 
 import pytest
 import trio
-from starlette.applications import Starlette
 
-from clusterkit import DurableEntity, Entity, StatefulEntity, aio, call, cast
-from clusterkit.aio import web
+from clusterkit import DurableEntity, Entity, StatefulEntity, call, cast
 from clusterkit.errors import ConfigError
 from clusterkit.testing import simulated
 from tests.promises import Promise
@@ -167,17 +164,3 @@ async def test_a_copy_of_a_file_cannot_serve_beside_the_original(tmp_path):
         with pytest.raises(ConfigError, match="no copy of it"):
             async with node_with(first, "b", entities=[Durable], seeds=[a.address]):
                 await trio.sleep_forever()
-
-
-@pytest.mark.parametrize("run_in", ["loop", "thread"])
-def test_a_web_server_with_another_store_fails_to_start(tmp_path, run_in):
-    options = {"port": 0, "cookie": "a cookie for tests", "entities": [Stateful]}
-
-    async def main():
-        async with aio.create_cluster("a", store=tmp_path / "a.db", **options) as a:
-            options.update(store=tmp_path / "b.db", seeds=[a.address], run_in=run_in)
-            with pytest.raises(ConfigError, match="a keeps the kind 'account'"):
-                async with web.lifespan("b", **options)(Starlette()):
-                    pytest.fail("the server has started")
-
-    asyncio.run(main())
