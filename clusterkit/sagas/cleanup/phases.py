@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from functools import partial
+from inspect import unwrap
 from typing import TYPE_CHECKING, Any, cast
 
 from clusterkit.entities.failures import SUSPECT
 from clusterkit.sagas import stuck
+from clusterkit.sagas.cleanup.blocks import finally_lines
 from clusterkit.sagas.cleanup.runner import CleanupRunner
 from clusterkit.sagas.lifecycle import CANCELLED, ERASE, HURRY, RUNNING, State
 from clusterkit.sagas.steps.commits import ProbeCommits, StepCommits
 from clusterkit.sagas.steps.runner import runner_of
 from clusterkit.sagas.undo.guard import LAST_TRY
-from clusterkit.sagas.undo.leftovers import leftover, log_after
+from clusterkit.sagas.undo.leftovers import leftover, log_after, log_all
 from clusterkit.sagas.undo.unwinding import give_up_steps
 from clusterkit.store.tasks import step_rows
 from clusterkit.store.tasks.step_rows import (
@@ -30,14 +32,30 @@ if TYPE_CHECKING:
     from clusterkit.sagas.durable_tasks import DurableTasks
     from clusterkit.sagas.steps.runner import StepRunner
     from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.sagas.undo.leftovers import Leftover
 
 
 def note_cancel(turn: Turn, record: TaskRecord) -> None:
     """Leave out the probe of a saga that a turn cancels, if it has not begun or is stuck."""
     has_begun = record.has_steps or (record.committed and record.committed.attempt)
     if not has_begun or record.status.state is State.STUCK:
+        is_in_method = not (record.stuck and record.stuck.verb == "hook")
+        if has_begun and is_in_method and not record.is_undoing:
+            log_after(turn, _unreplayed(turn.activation.name, record))
         turn.after_undo(partial(setattr, record, "may_clean_up", record.may_clean_up))
         record.may_clean_up = False
+
+
+def _unreplayed(entity: str, record: TaskRecord) -> list[Leftover]:
+    """Return the event for a cancelled saga that cannot be replayed, if it has a `finally`."""
+    is_due = record.spec.is_saga and record.may_clean_up
+    code = getattr(unwrap(record.spec.function), "__code__", None) if is_due else None
+    if code is None or not finally_lines(code):
+        return []
+    remedy = (
+        "it cannot be replayed, so do the work of its steps under `finally` by hand"
+    )
+    return [leftover("undo_skipped", entity, record, None, remedy)]
 
 
 def begin(tasks: DurableTasks, record: TaskRecord, attempt: int) -> Run | None:
@@ -88,6 +106,8 @@ def is_followed(run: Run, record: TaskRecord) -> bool:
     if isinstance(runner, CleanupRunner):
         if not runner.commits.is_probe or runner.has_found or run.is_cut:
             return False
+        if runner.is_behind:
+            log_all(_unreplayed(runner.tasks.activation.name, record))
         record.may_clean_up = False
         return record.is_running
     if runner.commits.has_cut_cleanup is False:
@@ -148,7 +168,7 @@ def skip(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
         return False
     runner = runner_of(record.run)
     name = next(iter(failing or (runner.tries.open if runner else ())), None)
-    remedy = "the rest of its steps under `finally` will not run"
+    remedy = "the rest of its steps under `finally` will not run; do their work by hand"
     log_after(
         turn, [leftover("undo_skipped", tasks.activation.name, record, name, remedy)]
     )

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import pytest
 import trio
 
-from clusterkit import Rejected, StepFailed
+from clusterkit import DurableEntity, Rejected, StepFailed, call, saga
 from tests.durable.tasks.rentals import Rental, beside, pause
 from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
 from tests.promises import Promise
@@ -404,6 +404,42 @@ async def test_a_saga_that_cannot_replay_still_ends(sim, loop, undo, deploy):
     rental.script = broken
     await rental.cancel()
     assert await rental.end() == ["rent", "work", "hook cancelled"]
+
+
+@pytest.mark.parametrize("deploy", ["none", "rename", "stuck"])
+@once
+async def test_a_cleanup_that_cannot_run_is_logged(sim, deploy, caplog):
+    first, done = ["rent"], []
+
+    class Studio(DurableEntity[None], kind="studio"):
+        idle = 4
+
+        @saga(public=True)
+        async def render(self, run) -> None:
+            await run.step(first[0], self.act, "rent")
+            try:
+                await run.sleep("work", 100)
+                await run.sleep("rest", DAY)
+            finally:
+                await run.step("remove", self.act, "remove")
+
+        async def act(self, what: str) -> None:
+            done.append((what, self.message_id))
+
+        @call
+        async def cancel(self) -> None:
+            await self.render.cancel()
+
+    studio = await sim.entity(Studio)
+    await studio.post(Studio.render)
+    await trio.sleep(50)
+    first[0] = "rent" if deploy == "none" else "hire"
+    await trio.sleep(60 if deploy == "stuck" else 0)
+    await studio.call(Studio.cancel)
+    await trio.sleep(30)
+    is_logged = any(getattr(r, "event", "") == "undo_skipped" for r in caplog.records)
+    expected = (["rent", "remove"], False) if deploy == "none" else (["rent"], True)
+    assert ([what for what, _ in done], is_logged) == expected
 
 
 @on_both_loops
