@@ -197,11 +197,11 @@ async def test_a_post_starts_a_public_task_under_each_of_its_names(sim):
         assert await ref.result(method) == name
 
 
-@pytest.mark.parametrize("mark", [task, saga])
-def test_the_overloads_show_the_true_defaults(mark):
+@pytest.mark.parametrize(("mark", "grace"), [(task, 0), (saga, 5)])
+def test_the_overloads_show_the_true_defaults(mark, grace):
     defaults = mark.__kwdefaults__
     assert (defaults["grace"], defaults["attempts"], defaults["public"]) == (
-        0,
+        grace,
         None,
         False,
     )

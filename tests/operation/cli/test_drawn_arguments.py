@@ -71,7 +71,7 @@ def judged(pair, annotation, value, ways=EACH_WAY):
             else:
                 got = seen.pop()
                 if not isinstance(due, Failed):
-                    excuses |= TypedComparison(is_annotated=True).of(due, got)
+                    excuses |= TypedComparison(keeps_members=True).of(due, got)
     return excuses
 
 
