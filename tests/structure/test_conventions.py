@@ -237,7 +237,11 @@ def test_the_top_level_has_only_the_expected_files():
         (r"\bsignature\(|get_annotations\(|_current_frames", {"introspection.py"}),
         (
             r"\.f_locals",
-            {"runtime/process/stuck_handlers.py", "aio/open_blocks.py"},
+            {
+                "runtime/process/stuck_handlers.py",
+                "aio/open_blocks.py",
+                "sagas/steps/loop_items.py",
+            },
         ),  # of a task of its own thread
         (r"os\.f(data)?sync", {"net/disk.py"}),
     ],
