@@ -7,7 +7,8 @@ and its speed.
 
 trio watches the selector of the asyncio loop. When that loop has work, trio runs it for
 a few iterations, which is called a *time slice* here. That happens between two
-iterations of trio's scheduler, where no trio task is current.
+iterations of trio's scheduler, where no trio task is current. From Python 3.12 on, a handler
+runs up to its first wait without a time slice (`InnerLoop.start_task`).
 
 Only public names of asyncio and trio are used.
 """
@@ -24,11 +25,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.aio.loop_binding import bind_loop
+from clusterkit.aio.loop_binding import bind_loop, start_task
 from clusterkit.bridge.loop_on_demand import given_loop, may_start_loop
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Coroutine, Iterator
 
     from clusterkit.runtime.runtime import Runtime
 
@@ -87,7 +88,10 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
     """A real asyncio loop that the current trio run drives until the run ends."""
 
     def __init__(self) -> None:
-        self._has_work = True
+        self._has_work, self._is_in_slice = True, False
+        self._hooks: tuple[
+            Any, ...
+        ] = ()  # for async generators, from the first slice on
         self._idle = trio.lowlevel.ParkingLot()
         self._timer = trio.CancelScope()
         self._due = inf
@@ -100,6 +104,22 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         trio.lowlevel.add_instrument(self)
         # Not in the node's nursery: its actors need the loop until they have ended.
         trio.lowlevel.spawn_system_task(self._main, name="asyncio")
+
+    def start_task(
+        self, coroutine: Coroutine[Any, Any, None], name: str
+    ) -> asyncio.Task[None]:
+        """Start a task between two time slices, eagerly if possible.
+
+        The loop must close the async generators that the task begins, so its hooks apply.
+        """
+        if not self._hooks:
+            return self.create_task(coroutine, name=name)
+        former = sys.get_asyncgen_hooks()
+        sys.set_asyncgen_hooks(*self._hooks)
+        try:
+            return start_task(self, coroutine, name)
+        finally:
+            sys.set_asyncgen_hooks(*former)
 
     # Overrides of the asyncio loop:
 
@@ -130,14 +150,16 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         return super().call_at(*args, **options)
 
     def _on_iteration(self, is_last: bool) -> None:  # noqa: FBT001
-        self._entering, self._has_work = None, False
+        if self._is_in_slice:  # else a handler runs the loop, as nest_asyncio allows
+            self._entering, self._has_work = None, False
+            self._hooks = self._hooks or sys.get_asyncgen_hooks()
         if is_last:
             self.stop()
 
     def _wake(self) -> None:
         if not self._has_work:
             self._has_work = True
-            if not self._poller.iterations:  # else the end of the slice does this
+            if not self._is_in_slice:  # else the end of the slice does this
                 self._idle.unpark()
 
     # On trio:
@@ -146,7 +168,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         """Run a time slice if there is work; trio calls this before it runs its tasks."""
         if not self._has_work:
             return
-        self._entering = get_ident()
+        self._entering, self._is_in_slice = get_ident(), True
         try:
             with _named_asyncio():
                 self.run_forever()
@@ -154,7 +176,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
             message = "a task or callback that belongs to no actor cannot end the node"
             self.call_exception_handler({"message": message, "exception": error})
             self._has_work = True
-        self._poller.iterations = 0
+        self._poller.iterations, self._is_in_slice = 0, False
         if self._has_work or not self._poller.wait:
             self._has_work = True
             self._idle.unpark()

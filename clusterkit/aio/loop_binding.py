@@ -6,6 +6,8 @@ A node needs a binding to run actors on asyncio. The loop is the program's own
 
 from __future__ import annotations
 
+import asyncio
+import sys
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -27,8 +29,7 @@ from clusterkit.node.messaging import check_event
 from clusterkit.trio_internals import DONE
 
 if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Coroutine
 
     from clusterkit.runtime.runtime import Runtime
 
@@ -102,6 +103,28 @@ class LoopBinding:
 
 async def _ignore(_: object) -> None:
     pass
+
+
+if sys.version_info >= (3, 12):
+
+    def start_task(
+        loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, R], name: str
+    ) -> asyncio.Task[R]:
+        """Create a task in the running loop, and run it up to its first wait.
+
+        A loop's task factory has to see every task, and cannot be asked for an eager one.
+        """
+        if loop.get_task_factory() is None:
+            return asyncio.Task(coroutine, loop=loop, name=name, eager_start=True)
+        return loop.create_task(coroutine, name=name)
+
+else:
+
+    def start_task(
+        loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, R], name: str
+    ) -> asyncio.Task[R]:
+        """Create a task in the running loop. This Python cannot start it eagerly."""
+        return loop.create_task(coroutine, name=name)
 
 
 def bind_loop(

@@ -159,3 +159,23 @@ def test_a_forked_process_gets_a_loop_of_its_own():
         assert works(node)
     finally:
         node.close()
+
+
+def test_the_loop_closes_a_generator_that_a_handler_drops_before_its_first_wait():
+    class Reader(aio.GenServer):
+        async def rows(self):
+            try:
+                yield "first"
+            finally:
+                await asyncio.sleep(0)
+                self.closed.set()
+
+        @call
+        async def read_one(self):
+            self.closed = asyncio.Event()
+            row = await anext(self.rows())
+            await self.closed.wait()
+            return row
+
+    with blocking.create_cluster("a", **OPTIONS, actors={"reader": Reader}) as node:
+        assert [node.call("reader", "read_one") for _ in range(2)] == ["first"] * 2
