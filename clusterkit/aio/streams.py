@@ -77,8 +77,12 @@ class AioStream(Generic[R]):
         """Return the next piece or message; see `Stream`. A cancellation loses none."""
         bridge, handle = self._bridge, self._handle
         async with self._reading:
+            goes_on = bridge.goes_on()
+            message = handle.ready_message(bridge.soon) if goes_on else NotImplemented
+            if message is not NotImplemented:
+                return message
             request = handle.receiving()
-            return await bridge.attempt(request, handle.keep, goes_on=bridge.goes_on())
+            return await bridge.attempt(request, handle.keep, goes_on=goes_on)
 
     async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
         """Receive everything; see `Stream.collect`."""

@@ -68,9 +68,12 @@ class BlockingStream(Generic[R]):
 
     def __next__(self) -> Any:
         """Return the next piece or message; see `Stream`."""
-        handle = self._handle
+        bridge, handle = self._bridge.started, self._handle
+        bridge.check_caller(bridge.thread)
+        if (message := handle.ready_message(bridge.soon)) is not NotImplemented:
+            return message
         try:
-            return self._bridge.execute(handle.receiving(), undo=handle.keep)
+            return bridge.execute(handle.receiving(), undo=handle.keep)
         except StopAsyncIteration:
             raise StopIteration from None
 
