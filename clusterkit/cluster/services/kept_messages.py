@@ -48,7 +48,7 @@ class KeptMessages:
 
     Args:
         clock: Returns the time since 1970 in ms.
-        subscriptions: Returns all subscriptions of the node.
+        subscriptions: Returns the node's subscriptions that match a channel.
         put: Queues a kept message: `put(subscription, node, channel, data, stamp)`.
     """
 
@@ -58,7 +58,7 @@ class KeptMessages:
         runtime: Runtime,
         masters: Masters,
         clock: Callable[[], int],
-        subscriptions: Callable[[], Iterable[ChannelSubscription]],
+        subscriptions: Callable[[str], Iterable[ChannelSubscription]],
         put: Callable[[ChannelSubscription, str, str, bytes, list[int]], None],
     ) -> None:
         self._announcements = announcements
@@ -148,7 +148,7 @@ class KeptMessages:
     ) -> None:
         """Deliver a message to the subscriptions that lack it, among `to` or all."""
         self.received(node, channel, stamp)
-        for subscription in to or self._subscriptions():
+        for subscription in to or self._subscriptions(channel):
             if subscription.wants_kept and subscription.lacks(node, channel, stamp):
                 if epoch is None or self._masters.accepts(epoch):
                     self._put(subscription, node, channel, data, stamp)
@@ -169,7 +169,8 @@ class KeptMessages:
         self._observe(stamp)
         data = encode_value(self._runtime.kernel.codec, kept)
         self._kept[node, channel] = stamp, data
-        lacking = [s for s in self._subscriptions() if s.lacks(node, channel, stamp)]
+        receivers = self._subscriptions(channel)
+        lacking = [s for s in receivers if s.lacks(node, channel, stamp)]
         if lacking and node != self._runtime.name:
             self._awaited.add((node, channel))
             if any(s.wants_kept for s in lacking):

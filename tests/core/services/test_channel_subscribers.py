@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from clusterkit import Entity, GenServer, aio, call, cast
+from clusterkit.cluster.services.subscriptions import ChannelSubscription
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.testing import simulated
 from tests.promises import Promise
@@ -235,3 +236,28 @@ async def test_an_entity_is_refused(sim, own_names):
     node = await sim.start("a", entities=[Reader])
     with pytest.raises(RemoteFault, match="keeps the keys of the subscribers"):
         await node.entity(Reader, 1).call(Reader.listen)
+
+
+@once
+async def test_another_channel_does_not_visit_the_subscribers(sim, monkeypatch):
+    node, seen, visited = await sim.start("web"), [], set()
+    for number in range(5):
+        await node.start(f"viewer{number}", Viewer, seen)
+
+    def spy(subscription, name):
+        visited.add(vars_of(subscription).get("pattern"))
+        return object.__getattribute__(subscription, name)
+
+    def vars_of(subscription):
+        return object.__getattribute__(subscription, "__dict__")
+
+    await trio.sleep(0.1)
+    with monkeypatch.context() as patch:
+        patch.setattr(ChannelSubscription, "__getattribute__", spy)
+        node.channels.join("news", seen.append, kept=True)
+        await node.channels.send("news", 1, keep=True)
+        await until(lambda: seen)
+        node.channels.leave("news")
+    assert visited - {None} == {"news"}
+    assert node.channels.members("bus.7") == ("web",)
+    assert node.channels.members("news") == ()
