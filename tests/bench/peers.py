@@ -27,7 +27,7 @@ CACHE = ROOT / ".bench"
 
 REMOTE, LOCAL = ("W1", "W2", "W3", "W4"), ("W5", "W6")
 WORKLOADS = (*REMOTE, *LOCAL, "ring", "import", "cli")
-LONG = ("overload", "heartbeat", "savina", "many")
+LONG = ("overload", "heartbeat", "savina", "asyncio", "many")
 """Workloads that run only when they are named."""
 
 
@@ -105,6 +105,7 @@ OURS = (
     Program("overload.py", ("client",), ("overload",), server=("server",)),
     Program("heartbeat.py", ("client",), ("heartbeat",), server=("server",)),
     Program("savina.py", ("clusterkit",), ("savina",)),
+    Program("on_asyncio.py", ("clusterkit",), ("asyncio",)),
     Program("many.py", ("entities",), ("many",), server=("server",)),
     Program("many.py", ("timers",), ("many",)),
 )
@@ -151,6 +152,12 @@ PEERS = (
         "casty",
         (Program("casty/bench.py", (), (*REMOTE, "W5")),),
         packages=("casty",),
+        python=(3, 12),
+    ),
+    Peer(
+        "async-pykka",
+        (Program("on_asyncio.py", ("async-pykka",), ("asyncio",)),),
+        packages=("async-pykka", ours("trio")),
         python=(3, 12),
     ),
     near("raw", usual=False),

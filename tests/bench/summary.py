@@ -3,8 +3,8 @@
     python tests/bench/summary.py [--only route] [--runs 3] [--write]
 
 It takes about a quarter of an hour. All Python programs run on this interpreter, so install the
-peers beside clusterkit; `service.py` and `route.py` name them. What is missing leaves its column
-empty.
+peers beside clusterkit; `service.py` and `route.py` name them. Only async-pykka gets its own
+virtual environment. What is missing leaves its column empty.
 
 Each *run* starts all programs anew. A figure is the median of the runs, with their range; a
 goal is held against that median. Within a run of the route or of the service workload, the
@@ -38,7 +38,10 @@ from table import ROWS, SUBJECT, Row, limit, mark_of, times, two_digits, with_ra
 LEAST_RUNS = 3
 SERVICE_ROUNDS, ROUTE_ROUNDS = 9, 3
 
-COLUMNS = (SUBJECT, "on uvloop", "floor", "aiohttp", "casty", "grpc", "erlang")
+OTHERS = ("erlang", "async-pykka")
+"""The peers that `peers.py` prepares."""
+
+COLUMNS = (SUBJECT, "on uvloop", "floor", "aiohttp", "casty", "grpc", *OTHERS)
 FLOORS = ("sealed", "bare")
 PACKAGES = "trio msgpack ormsgpack pydantic uvloop msgspec aiohttp casty grpcio"
 
@@ -62,6 +65,7 @@ SERVICES = (
 PARTS = {
     "tiny": ("Tiny messages on trio", (*REMOTE, *LOCAL), 1),
     "savina": ("Within a node, µs of CPU", ("savina",), 0.1),
+    "asyncio": ("Within a node on asyncio, µs of CPU", ("asyncio",), 1),
     "many": ("Many actors", ("many",), 1),
 }
 """The heading, the workloads and their scale."""
@@ -162,7 +166,7 @@ class Summary:
     def part(self, title, workloads, scale):
         os.environ["BENCH_SCALE"] = str(scale)
         run = Run(",".join(workloads))
-        run.prepare([p for p in PEERS if p.name in (SUBJECT, *FLOORS, "erlang")])
+        run.prepare([p for p in PEERS if p.name in (SUBJECT, *FLOORS, *OTHERS)])
         for _ in range(self.runs):
             run.round(title)
         self.skipped |= {f"{who} in {title!r}": why for who, why in run.skipped.items()}

@@ -59,6 +59,13 @@ def savina(name: str, title: str) -> Row:
     return Row(f"savina_{name}", title, "savina", "erlang", "ratio", "less", 20, 3)
 
 
+def on_asyncio(name: str, title: str, must: float, aim: float) -> Row:
+    """Return the row of a case of `on_asyncio.py`."""
+    return Row(
+        f"aio_{name}", title, "asyncio", "async-pykka", "ratio", "less", must, aim
+    )
+
+
 W1 = Row("w1_p50_us", "W1 call p50, µs", "W1", "sealed", "ratio", "less", 1.4, 0.4)
 W2 = Row("w2_cps", "W2 calls/s", "W2", "erlang", "ratio", "more", 1.5, 5)
 W3 = Row("w3_mps", "W3 casts/s", "W3", "erlang", "ratio", "more", 1.3, 3)
@@ -101,6 +108,10 @@ ROWS = (
     savina("big", "Big, a message"),
     savina("banking", "Banking, a transfer"),
     savina("skynet", "Skynet, an actor"),
+    on_asyncio("call", "a call between actors", 1.25, 0.5),
+    on_asyncio("relay", "a call through a further actor", 1.35, 0.5),
+    on_asyncio("cast", "a cast", 5, 1),
+    Row("aio_entity", "a call to a `StatefulEntity`", "asyncio", "async-pykka"),
     Row("many_entity_b", "an idle entity, bytes", "many", must=1_500, aim=500),
     Row("many_timer_b", "a timer, bytes", "many", must=300, aim=150),
     Row("many_pause_s", "longest pause of the collector, s", "many", must=2.2, aim=0.2),

@@ -21,6 +21,11 @@ def test_benchmark_prints_every_workload_of_clusterkit(tmp_path: Path) -> None:
     }
 
 
+def test_benchmark_measures_local_messages_on_asyncio(tmp_path: Path) -> None:
+    samples = measured("asyncio", "0.002", tmp_path / "numbers.json")
+    assert samples.keys() == {"aio_call", "aio_relay", "aio_cast", "aio_entity"}
+
+
 def test_fronts_are_measured_beside_trio() -> None:
     run = subprocess.run(
         [sys.executable, FRONTS, "--rounds=1", "--calls=64"],
