@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import math
+from functools import reduce
 
+import msgpack
 import pytest
 from hypothesis import given, strategies as st
 
 from clusterkit.wire import messages as m
-from clusterkit.wire.validation import holds_undecodable, too_deep
+from clusterkit.wire.codec import Codec
+from clusterkit.wire.receiver import HAS_DEEP_VALUES, check_records
+from clusterkit.wire.validation import MAX_DEPTH
 
 EXAMPLES = {
     m.CALL: ["counter", "add", [1], {"by": 2}, 7, 5_000],
@@ -81,14 +85,30 @@ def test_only_records_about_the_connection_are_unnumbered():
     assert unnumbered == {m.PING, m.PONG, m.BYE}
 
 
-@pytest.mark.parametrize("kind", [m.CALL, m.CAST, m.REPLY], ids=m.NAMES.get)
-@pytest.mark.parametrize("value", [1, None, "x", b"x", {}, {"a": 1, "b": None}])
-def test_calls_casts_and_replies_of_flat_values_are_plain(kind, value):
-    fields = {
-        m.CALL: ["a", "e", [value], None, 7, 0],
-        m.CAST: ["a", "e", [value], None],
-    }
-    assert m.is_plain([kind, *fields.get(kind, [7, value])])
+USUAL = pytest.mark.parametrize("kind", [m.CALL, m.CAST, m.REPLY], ids=m.NAMES.get)
+
+
+@KINDS
+def test_only_calls_casts_and_replies_are_usual(kind):
+    record = [kind, *EXAMPLES[kind]]
+    assert m.unusual([record]) == [record] * (kind not in (m.CALL, m.CAST, m.REPLY))
+
+
+@USUAL
+def test_a_record_with_more_or_fewer_fields_is_unusual(kind):
+    record = [kind, *EXAMPLES[kind], None, None, None, None]
+    others = [record[:n] for n in range(len(record)) if n != len(m.FIELDS[kind]) + 1]
+    assert m.unusual(others) == others
+
+
+@USUAL
+@pytest.mark.parametrize("value", [1, 1.5, True, None, "x", b"x", [], (), {}])
+def test_each_field_of_a_usual_record_is_checked(kind, value):
+    for index, types in enumerate(m.FIELDS[kind], 1):
+        record = [kind, *EXAMPLES[kind]]
+        record[index] = value
+        fits = type(value) in types or object in types
+        assert m.unusual([record]) == ([] if fits else [record])
 
 
 VALUES = st.recursive(
@@ -107,12 +127,8 @@ ALMOST_RECORDS = st.builds(
 
 
 @given(ALMOST_RECORDS | VALUES)
-def test_a_plain_record_is_well_formed_and_valid(record):
-    if m.is_plain(record):
-        assert m.well_formed(record)
-        assert record[m.KIND] in (m.CALL, m.CAST, m.REPLY)
-        assert not too_deep(record, 2)
-        assert holds_undecodable(record) is None
+def test_a_record_is_unusual_or_well_formed(record):
+    assert m.unusual([record]) or m.well_formed(record)
 
 
 @pytest.mark.parametrize(
@@ -144,29 +160,30 @@ MANY_RECORDS = st.lists(ALMOST_RECORDS, min_size=1, max_size=4) | st.builds(
 
 
 @given(MANY_RECORDS | VALUES.filter(lambda value: type(value) is list and value))
-def test_many_records_are_plain_only_if_each_is(records):
-    assert m.all_plain(records) == all(map(m.is_plain, records))
-    assert not m.all_plain(records) or all(map(m.well_formed, records))
+def test_each_record_of_a_frame_is_judged_alone(records):
+    assert m.unusual(records) == [r for r in records if m.unusual([r])]
 
 
 @pytest.mark.parametrize("kind", [True, 1.0, 2.0, 3.0])
-def test_a_kind_that_only_equals_a_number_is_not_plain(kind):
-    fields = {1: ["a", "e", [], None, 7, 0], 2: ["a", "e", [], None], 3: [7, "x"]}[kind]
-    assert m.is_plain([int(kind), *fields])
-    assert not m.is_plain([kind, *fields])
+def test_a_kind_that_only_equals_a_number_is_unusual(kind):
+    assert not m.unusual([[int(kind), *EXAMPLES[kind]]])
+    assert m.unusual([[kind, *EXAMPLES[kind]]])
 
 
-@pytest.mark.parametrize("value", [1, "x", {}, {"a": 1}])
-@pytest.mark.parametrize(
-    "record", [[m.CALL, "a", "e", [], None, 7, 0], [m.CAST, "a", "e", [], None]]
-)
-def test_many_calls_or_casts_of_flat_values_are_plain(record, value):
-    assert m.all_plain([[*record[:3], [value] * n, *record[4:]] for n in range(3)])
+@USUAL
+@pytest.mark.parametrize("flat", [0, 1, 40, 400])
+@pytest.mark.parametrize("levels", [MAX_DEPTH - 4, MAX_DEPTH, MAX_DEPTH + 1])
+def test_a_deep_value_is_found_behind_flat_ones(kind, flat, levels):
+    def record_with(value):
+        if kind == m.REPLY:
+            return [kind, 7, value]
+        return [kind, "a", "e", [value], None, *EXAMPLES[kind][m.KWARGS :]]
 
-
-def test_many_replies_of_flat_values_are_plain():
-    assert m.all_plain([[m.REPLY, 7, value] for value in (1, None, {"a": b"x"}, "x")])
-    assert not m.all_plain([[m.REPLY, 7, 1], [m.REPLY, 7, [1]]])
+    deep = reduce(lambda inner, _: [inner], range(levels), 0)
+    body = msgpack.packb([*[record_with({"n": 1})] * flat, record_with(deep)])
+    codec = Codec(2**20)
+    needs = check_records(codec.decode(body), is_shallow=codec.is_shallow(body))
+    assert needs == (HAS_DEEP_VALUES if levels > MAX_DEPTH else 0)
 
 
 @pytest.mark.parametrize(
