@@ -70,6 +70,7 @@ class ClientPeer(Peer):
             self.outbox,
             self._deliver,
             busy_poll=self._kernel.busy_poll_for(self.name),
+            runs=self._kernel.runs,
         )
         self._kernel.clients[self] = None
         self._kernel.spawn(self._run, self.connection)

@@ -196,22 +196,26 @@ def culprit(registry: Registry, thread: int) -> dict[str, Any]:
         Log fields: `at`, and if there is an actor `actor` and `handling`.
     """
     found = _line_of(thread)
-    running = [
-        (process, item[0])
-        for process in registry.table.copy().values()  # the node goes on changing it
-        if (item := process.current) is not None and _runs(process)
-    ]
-    if not running:
+    # The node goes on changing its table.
+    running = [one for one in registry.table.copy().values() if _runs(one)]
+    if len(running) > 1:  # an actor may run on the stack of the one that has called it
+        running = _innermost(running, thread)
+    if not running or (item := running[0].current) is None:
         return found
-    # A handler without `async` may run in the task of the actor that has called it.
-    process, record = max(running, key=lambda each: each[0].awaits_message)
-    event = record[m.EVENT] if len(record) > m.EVENT else "info"
-    return {"actor": process.name, "handling": event, **found}
+    event = item[0][m.EVENT] if len(item[0]) > m.EVENT else "info"
+    return {"actor": running[0].name, "handling": event, **found}
 
 
 def _runs(process: Process) -> bool:
-    """Return whether an actor that has a current message runs, and does not await."""
-    if process.awaits_message:  # then another task runs its non-async handler
-        return True
+    """Return whether the task of an actor runs, and does not await."""
     task = process.task
     return task is not None and getattr(task.coro, "cr_running", False)
+
+
+def _innermost(running: list[Process], thread: int) -> list[Process]:
+    """Return those actors whose tasks are on a thread's stack, the innermost first."""
+    if not has_gil():
+        return []
+    by_frame = {one.task.coro.cr_frame: one for one in running if one.task}
+    frames = (frame for frame, _ in reversed(stack_of(thread)))
+    return [by_frame[frame] for frame in frames if frame in by_frame]

@@ -271,6 +271,11 @@ class SimScheduler:
         _run.GLOBAL_RUN_CONTEXT.runner.runq.extend(self._held.pop(task, ()))
         self._report_stalls()
 
+    @property
+    def has_paused(self) -> bool:
+        """Whether any task is paused. A `RunQueue` then takes no step without `shuffle`."""
+        return bool(self._held)
+
     def shuffle(self, batch: list[Any]) -> None:
         """Put runnable tasks into a random order, without the paused ones."""
         if len(batch) > 1:

@@ -17,7 +17,8 @@ import trio
 from clusterkit import trio_internals
 
 PROGRAM = Path(__file__).with_name("on_changed_trio.py")
-SLEEP, TASK = ["sleep"], ["task"]
+QUEUE = ["run_queue"]
+SLEEP, TASK = [*QUEUE, "sleep"], [*QUEUE, "task"]
 RESCHEDULE = r"(?m)^        assert task\._runner is self\n"
 BATCH = r"batch\.sort\(key=lambda t: t\._counter\)"
 ABORT = r"task\._abort_func = msg\.abort_func"
@@ -66,6 +67,13 @@ CHANGES = {
     "tasks must be native coroutines": (
         {r"coro = python_wrapper\(coro\)": "raise TypeError(coro)"},
         TASK,
+        True,
+    ),
+    "renamed end of a task": ({r"(def |runner\.)task_exited\(": r"\1finish("}, QUEUE, True),
+    "renamed wait": ({r"\bWaitTaskRescheduled\b": "Wait"}, QUEUE, True),
+    "a step holds its task twice": (
+        {r"task = batch\.pop\(\)": "task = again = batch.pop()"},
+        QUEUE,
         True,
     ),
     "renamed run queue": ({r"\brunq\b": "ready"}, [], False),

@@ -21,6 +21,8 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
+from clusterkit.runtime.run_queue import task_frames
+
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Iterator
 
@@ -49,14 +51,12 @@ def differs_by_item(name: str, others: Container[str]) -> bool:
 
 def _variables() -> Iterator[object]:
     """Yield the locals of the application's calling coroutines, and the globals that they name."""
-    frame = inspect.currentframe()
-    while frame is not None:
+    for frame in task_frames(inspect.currentframe()):
         code, scope = frame.f_code, frame.f_globals
         is_ours = str(scope.get("__name__")).startswith("clusterkit.")
         if code.co_flags & _IS_ASYNC and not is_ours:
             yield from frame.f_locals.values()
             yield from map(scope.get, code.co_names)
-        frame = frame.f_back
 
 
 def _columns(variables: list[object]) -> Iterator[list[Any]]:

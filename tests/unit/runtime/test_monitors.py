@@ -117,6 +117,7 @@ async def test_a_monitor_fires_once_for_an_actor_that_restarts():
     async with pair(actors={"x": Lasting}) as (a, b):
         watcher = await a.start("watcher", Watcher)
         await watcher.call(Watcher.watch, "x@b")
+        await trio.sleep(0.1)  # the monitor arrives
         for _ in range(2):
             with pytest.raises(RemoteFault):
                 await b.call("x", "crash")

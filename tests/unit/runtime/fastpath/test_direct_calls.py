@@ -1,28 +1,36 @@
-"""The reader answers the calls that a frame begins with, within the usual rules."""
+"""The reader takes the steps of the actors that a read calls, within the usual rules."""
 
 from __future__ import annotations
 
+import sys
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import pytest
 import trio
 
 from clusterkit import GenServer, Rejected, call, cast, later
-from clusterkit.errors import ActorDown, CallTimeout, MailboxFull, RemoteFault
+from clusterkit.errors import (
+    ActorDown,
+    CallTimeout,
+    MailboxFull,
+    ProtocolError,
+    RemoteFault,
+)
 from clusterkit.net.peer import GATHER
 from clusterkit.wire import messages as m
 from tests.promises import Promise
 from tests.unit.nodes import pair, virtual
+from tests.unit.runtime.stacks import is_within
 
 
 class Log(GenServer):
     def init(self):
         self.items = []
-        self.task = trio.lowlevel.current_task()
 
     @call
     def who(self):
-        return self.name, trio.lowlevel.current_task() is not self.task
+        return self.name, is_within("_deliver_data")
 
     @call
     def add(self, item):
@@ -60,6 +68,7 @@ DEEDS = {
     "block": block,
     "crash": lambda _: 1 / 0,
     "exit": Log.exit,
+    "note error": lambda self: self.add(repr(sys.exception())),
     "never": lambda _: later(),
     "early": lambda self: self.caller.reply("early"),
     "pause": lambda self: self.node.pause(self.name),
@@ -112,7 +121,7 @@ async def test_calls_to_several_actors_are_answered_at_once_and_counted():
         (("do", "reject"), [Rejected, [1, 3]]),
         (("do", "early"), ["early", [1, 3]]),
         (("do", "never"), [CallTimeout, [1, 3]]),
-        (("do", "send"), [None, [1, "own", 3]]),
+        (("do", "send"), [None, [1, 3]]),
         (("do", "pause"), [None, CallTimeout]),
         (("do", "crash"), [RemoteFault, ActorDown]),
         (("do", "exit"), [None, ActorDown]),
@@ -137,14 +146,11 @@ async def test_a_frame_of_calls_that_all_crash_does_not_use_up_the_restarts():
         assert await send(("x", "add", 1)) == [[1]]
 
 
-@pytest.mark.parametrize("name", "xy")
 @virtual
-async def test_calls_behind_a_slow_one_take_the_mailbox_and_may_expire(name):
+async def test_calls_behind_a_slow_one_may_expire():
     async with one_frame() as (send, _):
-        assert await send(("x", "do", "block"), (name, "who")) == [None, (name, False)]
-        await send(("x", "who"))
-        await send(("x", "do", "block"), (name, "add", 1), timeout=0.008)
-        assert await send((name, "add", 2)) == [[2]]
+        await send(("x", "do", "block"), ("x", "add", 1), timeout=0.008)
+        assert await send(("x", "add", 2)) == [[2]]
 
 
 @virtual
@@ -185,6 +191,40 @@ async def test_calls_do_not_run_if_their_cancels_are_read_with_them():
         cancels = [[m.CANCEL, n] for n in range(1, 2 * GATHER)]
         await in_one_read(a, b, *two_frames("add", 1), cancels)
         assert await a.call("x@b", "add", 2) == [1, 2]
+
+
+@virtual
+async def test_no_actor_runs_before_the_last_part_of_a_read_is_delivered():
+    """A session may deliver even one frame in parts, if it has pieces of large messages."""
+    async with pair(actors={"x": Log}) as (_, b):
+        await trio.sleep(0.1)
+        items, seen = b._runtime.local("x").server.items, []
+
+        def parts(*_):
+            for n in range(3):
+                yield [[m.CAST, "x", "put", [n], None]], 10
+                seen.append([*items])
+
+        connection = b.kernel.peers["a"].connection
+        with patch.object(type(connection.session), "receive_data", parts):
+            connection._deliver_data(b"")
+        assert (seen, items) == ([[], [], []], [0, 1, 2])
+
+
+@virtual
+async def test_calls_in_front_of_a_broken_frame_run_without_its_error():
+    async with pair(actors={"x": Log}) as (a, b):
+        await trio.sleep(0.1)
+
+        def parts(*_):
+            yield [[m.CALL, "x", "do", ["note error"], None, 1, 0]], 10
+            raise ProtocolError("broken")
+
+        connection = b.kernel.peers["a"].connection
+        reads = patch.object(type(connection.session), "receive_data", parts)
+        with reads, pytest.raises(ProtocolError):
+            connection._deliver_data(b"")
+        assert await a.call("x@b", "add", 2) == ["None", 2]
 
 
 @virtual
