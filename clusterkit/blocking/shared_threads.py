@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 
-class _Job:
+class _ThreadJob:
     def __init__(self, function: Callable[[], object]) -> None:
         self.function, self.task = function, lowlevel.current_task()
         self.error: BaseException | None = None
@@ -32,11 +32,11 @@ class _Threads:
     def __init__(self) -> None:
         self._token = lowlevel.current_trio_token()
         self._unlimited = CapacityLimiter(inf)  # each job has passed a limiter
-        self._waiting: deque[_Job] = deque()
-        self._finished: deque[_Job] = deque()
+        self._waiting: deque[_ThreadJob] = deque()
+        self._finished: deque[_ThreadJob] = deque()
         self._is_starting = self._is_reporting = False
 
-    def add(self, job: _Job) -> None:
+    def add(self, job: _ThreadJob) -> None:
         self._waiting.append(job)
         self._start_thread()
 
@@ -54,7 +54,7 @@ class _Threads:
                 self._finished.append(job)
         self._report()
 
-    def _take_waiting(self) -> Iterator[_Job]:
+    def _take_waiting(self) -> Iterator[_ThreadJob]:
         self._is_starting = False
         with suppress(IndexError):  # other threads take jobs, too
             while True:
@@ -91,7 +91,7 @@ async def run_in_shared_thread(function: Callable[..., object], *args: Any) -> N
     if (threads := _threads.get()) is None:
         _threads.set(threads := _Threads())
     async with to_thread.current_default_thread_limiter():
-        threads.add(job := _Job(partial(copy_context().run, function, *args)))
+        threads.add(job := _ThreadJob(partial(copy_context().run, function, *args)))
         await lowlevel.wait_task_rescheduled(lambda _: lowlevel.Abort.FAILED)
     if job.error is not None:
         raise job.error

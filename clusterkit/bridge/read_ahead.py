@@ -1,4 +1,4 @@
-"""`ReadAhead`: lets another thread read a stream's backlog without waiting for the node's.
+"""`StreamReadAhead`: lets another thread read a stream's backlog without waiting for the node's.
 
 The node's thread decodes the messages that have arrived, but leaves their chunks in the
 stream. It takes a chunk only after the reader has taken the message. So the sender gets no
@@ -24,7 +24,7 @@ MAX_BYTES: Final = 256 * 1024
 """Encoded bytes of the messages that are decoded ahead."""
 
 
-class ReadAhead:
+class StreamReadAhead:
     """The next messages of a stream. Only `take` may be called outside the node's thread.
 
     Args:
