@@ -66,6 +66,24 @@ async def test_culprit_is_the_actor_that_runs_and_not_one_that_awaits(event):
         assert look(node).keys() == {"at"}
 
 
+async def test_a_caller_is_not_blamed_for_the_actor_that_runs_on_its_stack():
+    class Leaver(GenServer):
+        @call
+        def leave(self) -> None:
+            found.append(look(self.node))
+            self.exit()
+
+        def terminate(self, reason: str) -> None:
+            found.append(look(self.node))
+
+    found, actors = [], {"first": Hog, "leaver": Leaver}
+    async with create_cluster("a", port=0, cookie="c", actors=actors) as node:
+        await node.call("first", "ask", "leaver", "leave")
+        await until(lambda: len(found) == 2)
+    assert found[0]["actor"] == "leaver"
+    assert found[1].get("actor") != "first"
+
+
 async def test_culprit_may_be_an_entity():
     async with create_cluster(
         "a", port=0, cookie="c", entities={"pig": Piglet}
