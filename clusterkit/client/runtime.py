@@ -58,8 +58,9 @@ class ClientRuntime(Runtime):
 
     def known_node(self, node: str, actor: str) -> str | None:
         """Return the connected node or the owner of an entity, if that is meant."""
-        if node == CONNECTED:
-            return self.contact.node
+        connected = self.contact.node
+        if node == CONNECTED or connected is None:  # then `resolve` looks for one
+            return connected
         return self.router.known_node(node, actor)
 
     def resolve(self, envelope: Envelope) -> Wait | None:

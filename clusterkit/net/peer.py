@@ -498,13 +498,14 @@ class Peer:
     @property
     def has_fast_path(self) -> bool:
         """Whether a small message can be queued without any further check."""
-        outbox, burst = self.outbox, self.outbox.burst
-        return (
-            (outbox.bytes if burst is None else burst.size) < self.fast_path_bytes
-            and len(outbox.queue if burst is None else burst) < self.fast_path_messages
-            and not self.choked
-            and outbox.bulk is None
-        )
+        outbox = self.outbox
+        if self.choked or outbox.bulk is not None:
+            return False
+        if (burst := outbox.burst) is None:
+            size, count = outbox.bytes, len(outbox.queue)
+        else:
+            size, count = burst.size, len(burst)
+        return size < self.fast_path_bytes and count < self.fast_path_messages
 
     @property
     def has_stopped_reading(self) -> bool:

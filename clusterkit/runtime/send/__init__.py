@@ -12,8 +12,9 @@ docs/internals/architecture.md follows a remote call. Other messages differ like
   repeats it. Only its first try can take a shortcut. A post from outside is such a call;
   a post from a turn joins that turn's commit.
 - A client's resolver also fills in the connected node, and waits for one if necessary.
-- Another thread encodes the arguments itself, and the bridge calls `try_send` for it. An
-  asyncio task in the node's thread calls `try_send` itself.
+- Another thread encodes the arguments itself. The bridge then offers a call to the shortcut,
+  and passes any other message to `try_send`. An asyncio task in the node's thread does both
+  itself.
 
 If a caller is cancelled or times out, its call is taken out of the outbox. If the call
 has left, a Cancel follows it.
