@@ -227,7 +227,7 @@ def test_an_error_that_ends_the_program_does_not_pass_through_the_caller():
     caught = []
     with pytest.raises((KeyboardInterrupt, BaseExceptionGroup)):
         program()
-    assert caught and KeyboardInterrupt not in caught
+    assert caught == [trio.Cancelled]
 
 
 @virtual
