@@ -273,7 +273,7 @@ class SimScheduler:
 
     @property
     def has_paused(self) -> bool:
-        """Whether any task is paused. A `RunQueue` then takes no step without `shuffle`."""
+        """Whether any task is paused. An `ActorRunQueue` then takes no step without `shuffle`."""
         return bool(self._held)
 
     def shuffle(self, batch: list[Any]) -> None:
