@@ -18,7 +18,7 @@ ANYTHING = {
     "runtime/run_queue.py",
     "runtime/process/open_scopes.py",
 }
-INLINED = {"runtime/fastpath/send.py": TASK}
+INLINED = {"runtime/fastpath/send.py": TASK, "runtime/thread_guard.py": {"RUNNING"}}
 
 CLASSES = (
     _run.Task,
