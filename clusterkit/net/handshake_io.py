@@ -167,6 +167,7 @@ def open_session(
         ),
         now,
         speaks_first=dialer,
+        peer_reads_rows=handshake.peer_reads_rows,
     )
 
 

@@ -74,7 +74,7 @@ class BurstWriter:
         self._head = empty.removesuffix(array_header(0) + _TAIL) + array_header(arity)
         self._overhead = len(self._head) + len(_TAIL)
         self._arguments: list[bytes] = []
-        self._max_casts = self._max_bytes = 0
+        self._max_casts = self._max_bytes = self._row_limit = 0
 
     def __repr__(self) -> str:
         return f"<BurstWriter {len(self)} to {self._actor}.{self._event}>"
@@ -99,6 +99,7 @@ class BurstWriter:
             size += len(data)
         self._arguments, self.size = arguments, size
         self._max_casts, self._max_bytes = max_casts, max_bytes
+        self._row_limit = (max_bytes - self._overhead) // (self._arity or 1)
         return True
 
     def offer(self, actor: object, event: object, args: Sequence[Any]) -> bool:
@@ -111,7 +112,7 @@ class BurstWriter:
         """Add a cast if its arguments are valid and fit; return whether they do."""
         if len(args) != self._arity or len(self._arguments) >= self._max_casts:
             return False
-        data = self._codec.encode_arguments(args)
+        data = self._codec.encode_arguments(args, self._row_limit)
         if data is None:
             return False
         size = self.size + len(data) + self._overhead

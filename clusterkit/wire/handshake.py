@@ -48,12 +48,13 @@ VERSIONS: Final = (PROTOCOL, PROTOCOL)
 
 @frozen(kw_only=True)
 class Identity:
-    """The identity that this process presents to every peer; for `pause` see `Proof`."""
+    """The identity that this process presents to every peer; see also `Proof`."""
 
     name: str
     incarnation: int
     role: Role = "member"
     pause: int = 0
+    reads_rows: bool = True
 
 
 @frozen(kw_only=True)
@@ -128,6 +129,7 @@ class Handshake:
         state: The current state. The table of the subclass lists the greetings that may
             arrive in it.
         bound: Whether the handshake is tied to a TLS connection.
+        peer_reads_rows: Whether the peer has said that it reads rows.
     """
 
     _table: ClassVar[dict[tuple[str, type[Greeting]], str]] = {}
@@ -135,7 +137,7 @@ class Handshake:
     def __init__(self, me: Identity, nonce: bytes) -> None:
         self.me = me
         self.state = "start"
-        self.bound = False
+        self.bound = self.peer_reads_rows = False
         self._nonce = nonce
         self._reader = FrameReader(MAX_GREETING)
         self._transcript = hashlib.sha256()
@@ -273,6 +275,7 @@ class Dialer(Handshake):
             received=resume.received,
             known=known,
             pause=self.me.pause,
+            rows=int(self.me.reads_rows),
         )
         return self._emit(proof, b"dialer")
 
@@ -293,6 +296,7 @@ class Dialer(Handshake):
             raise ProtocolError("the listener does not have the cookie", "cookie")
         self._transcript.update(mac)
         self._reader.limit = MAX_FRAME  # the session checks what follows
+        self.peer_reads_rows = welcome.rows == 1
         self.state = "up"
         return [Welcomed(welcome)]
 
@@ -395,6 +399,7 @@ class Listener(Handshake):
             mine=resume.mine,
             held=resume.other,
             received=resume.received,
+            rows=int(self.me.reads_rows),
         )
         return self._emit(welcome, b"listener")
 
@@ -425,6 +430,7 @@ class Listener(Handshake):
             raise ProtocolError("the dialer does not have the cookie", "cookie")
         self._secret, self.cookie = secret, cookie
         self._transcript.update(mac)
+        self.peer_reads_rows = proof.rows == 1
         self.state = "proved"
         return [Proved(self._hello, proof, self._sessions)]
 

@@ -103,6 +103,7 @@ class Proof(Greeting):
     that the dialer holds, 0 for none, and `received` the number of its last record.
     `known` is a later incarnation of the listener than its own, 0 for none.
     `pause` is the seconds of silence after which a client may still be alive.
+    `rows` is 1 if the sender reads rows (`values/rows.py`).
     """
 
     kind: ClassVar[str] = "proof"
@@ -117,6 +118,7 @@ class Proof(Greeting):
     received: int
     known: int = 0
     pause: int = 0
+    rows: int = 0
 
 
 @frozen(kw_only=True)
@@ -132,6 +134,7 @@ class Welcome(Greeting):
     mine: int
     held: int
     received: int
+    rows: int = 0
 
 
 @frozen(kw_only=True)
@@ -309,6 +312,7 @@ _CHECKS: dict[str, Callable[[Any], object]] = {
     "received": _u64,
     "known": _counter,
     "pause": _counter,
+    "rows": _u64,
     "reason": _text,
     "detail": _text,
 }

@@ -67,7 +67,7 @@ class Outgoing:
         sent: Number of the last record put into a frame.
         acked: Number of the last record that the peer has acknowledged.
         unacked_bytes: Encoded bytes sent and not acknowledged.
-        resend: Batches to send again after a reconnect.
+        resend: Batches to send again after a reconnect, and postponed ones.
     """
 
     __slots__ = (
@@ -105,6 +105,13 @@ class Outgoing:
         self.sent += len(entries)
         self._written = self.sent
         self.unacked_bytes += size
+
+    def postpone(self, entries: list[RawEntry], size: int) -> None:
+        """Do as `number`, for entries that a later frame takes from `resend`."""
+        written = self._written
+        self.number(entries, size)
+        self._written = written
+        self.resend.append(entries)
 
     def ack(self, number: int) -> None:
         """Forget the records up to `number`, which the peer has acknowledged.

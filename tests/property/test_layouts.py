@@ -176,6 +176,7 @@ def holder(annotation, *, is_model=False):
 
 def compare(ways, value):
     """Send a value both ways; return its bytes, or None."""
+    ways.send([m.REPLY, 1, value])
     data = ways.agree(lambda codec: encode_value(codec, value))
     if data is not None:
         ways.read(data)
@@ -251,6 +252,111 @@ def test_random_classes_and_their_damaged_bytes_fare_alike(ways, sim_seed, class
             damaged = torn(rng, msgpack.unpackb(data).data)
             ways.read(msgpack.packb(msgpack.ExtType(ext.RECORD, damaged)))
     assert taken > classes / 4
+
+
+AROUND = [
+    (lambda cls: cls, lambda item: item),
+    (lambda cls: cls | None | bytes, lambda item: item),
+    (lambda cls: list[cls | None], lambda item: [item, None, item]),
+    (lambda cls: tuple[cls, ...] | str, lambda item: (item, item)),
+    (lambda cls: dict[str, list[cls]], lambda item: {"a": [item], "b": []}),
+    (lambda cls: list[dict[int, tuple[cls, ...]]], lambda item: [{1: (item,)}, {}]),
+    (lambda cls: tuple[cls | list[int], cls], lambda item: ([1], item)),
+    (lambda cls: list[cls | list[int]], lambda item: [[1], item]),
+]
+"""Makers of an annotation around a class, each with a maker of its value."""
+
+
+def any_nested(rng):
+    """Return an instance of a new class, with further instances inside."""
+    instance = any_instance(rng, 1)
+    for _ in range(rng.randint(1, 3)):
+        annotate, wrap = rng.choice(AROUND)
+        make = holder(annotate(type(instance)), is_model=rng.random() < 0.4)
+        instance = make(x=wrap(instance))
+    return instance
+
+
+def rows_in(data):
+    """Return the payload of a Reply's value if it has rows, else None."""
+    value = data and msgpack.unpackb(data)[m.VALUE]
+    return value.data if value and value.code == ext.ROWS else None
+
+
+@pytest.mark.parametrize("classes", [25, 250])
+def test_random_rows_and_their_damaged_bytes_fare_alike(ways, sim_seed, classes):
+    rng, taken = Random(sim_seed), 0
+    for _ in range(classes):
+        instance = any_nested(rng)
+        rows = rows_in(ways.send([m.REPLY, 1, instance]))
+        ways.send([m.CAST, "a", "e", [[instance], (instance,)], {"k": {1: instance}}])
+        taken += rows is not None
+        shape = rows and len(
+            msgpack.packb(msgpack.unpackb(rows, strict_map_key=False)[:2])
+        )
+        for _ in range(20 if rows else 0):
+            start = rng.choice((0, shape, shape))  # mostly the shape stays whole
+            damaged = bytearray(rows[start:])
+            rng.choice(TEARS)(rng, damaged)
+            value = msgpack.ExtType(ext.ROWS, rows[:start] + damaged)
+            ways.read(msgpack.packb(value))
+    assert taken > classes / 4
+
+
+def changed_fields(rng, types):
+    """Return the fields of a class's next version."""
+    items, at = [*types.items()], rng.randrange(len(types))
+    name, annotation = items[at]
+    other, (default, *_) = rng.choice(TYPES)
+    match rng.choice(("same", "add", "need", "remove", "reorder", "rename", "retype")):
+        case "add":
+            items.insert(at, ("new", other, field(default_factory=lambda: default)))
+        case "need":
+            items.insert(at, ("new", other))
+        case "remove":
+            del items[at]
+        case "reorder":
+            items.reverse()
+        case "rename":
+            items[at] = ("new", annotation)
+        case "retype":
+            items[at] = (name, other)
+    return items
+
+
+def version_of(name, items, *, is_model):
+    """Register a class, perhaps in place of an earlier version."""
+    if not is_model:
+        return register(make_dataclass(name, items, kw_only=True))
+    declared = {
+        key: (annotation, more[0].default_factory() if more else ...)
+        for key, annotation, *more in items
+    }
+    return register(create_model(name, **declared))
+
+
+@pytest.mark.parametrize("classes", [25, 250])
+def test_rows_reach_other_versions_of_their_classes_as_keys_do(ways, sim_seed, classes):
+    rng, taken = Random(sim_seed), 0
+    for _ in range(classes):
+        inner, outer = (f"Version{next(NUMBERS)}" for _ in range(2))
+        is_model, (annotate, wrap) = rng.random() < 0.5, rng.choice(AROUND)
+        alike = rng.choice(TYPES)  # fields of one type can be mistaken for each other
+        drawn = {"a": alike, "b": rng.choice(TYPES), "c": alike}
+        types = {key: annotation for key, (annotation, _) in drawn.items()}
+        values = {key: rng.choice(choices) for key, (_, choices) in drawn.items()}
+        cls = version_of(inner, [*types.items()], is_model=is_model)
+        item = cls.model_construct(**values) if is_model else cls(**values)
+        top = version_of(outer, [("x", annotate(cls)), ("y", int)], is_model=False)
+        reply = [m.REPLY, 1, top(x=wrap(item), y=1)]
+        rows, keyed = ways.send(reply), ways.encode(reply)
+        taken += rows_in(rows) is not None
+
+        cls = version_of(inner, changed_fields(rng, types), is_model=is_model)
+        around = {"x": annotate(cls), "y": int}
+        version_of(outer, changed_fields(rng, around), is_model=False)
+        assert ways.receive(b"\x91" + rows) == ways.receive(b"\x91" + keyed)
+    assert taken > classes / 2
 
 
 @pytest.mark.parametrize("wrap", [lambda v: [v], lambda v: (v,), Point])

@@ -52,6 +52,7 @@ class CompiledCodec(NamedTuple):
         leaves: The types of its values, if all are leaves; the usual type is first.
         items: The same for the items, if its values are lists or maps.
         keys: The types of the keys, if they are maps.
+        shape: Where its values have rows (`rows.py`); None if they have none.
     """
 
     pack: Callable[[Any, Pack], Any]
@@ -62,6 +63,7 @@ class CompiledCodec(NamedTuple):
     leaves: tuple[type, ...] = ()
     items: tuple[type, ...] = ()
     keys: tuple[type, ...] = ()
+    shape: list[Any] | None = None
 
 
 def _map_of(pairs: Iterable[tuple[Any, Any]]) -> dict[Any, Any]:
@@ -132,7 +134,10 @@ def _overlaps(one: type, other: type) -> bool:
 
 
 def of_union(members: Sequence[CompiledCodec]) -> CompiledCodec:
-    """Return the codec for a union, whose types must differ."""
+    """Return the codec for a union, whose types must differ.
+
+    A member with rows must be the only one that is no leaf.
+    """
     leaves = [kind for member in members for kind in member.leaves]
     others = [member for member in members if not member.leaves]
     if not others:
@@ -155,13 +160,20 @@ def of_union(members: Sequence[CompiledCodec]) -> CompiledCodec:
 
     tags = {kind: tag for each in members for kind, tag in each.tags.items()}
     levels = max(each.levels for each in others)
-    return CompiledCodec(pack, unpack, tags, levels, all(o.is_plain for o in others))
+    is_plain = all(each.is_plain for each in others)
+    return CompiledCodec(pack, unpack, tags, levels, is_plain, shape=others[0].shape)
 
 
 def _most_items(item: CompiledCodec) -> float:
     if item.is_plain and item.levels:
         raise CodecMiss
     return MAX_ITEMS if item.is_plain else inf
+
+
+def _around(item: CompiledCodec, cls: type, pack: Any, unpack: Any) -> CompiledCodec:
+    """Return the codec for a list or map of such items."""
+    codec = CompiledCodec(pack, unpack, {cls: cls}, item.levels + 1, item.is_plain)
+    return codec._replace(items=item.leaves, shape=item.shape and [item.shape])
 
 
 def of_list(item: CompiledCodec) -> CompiledCodec:
@@ -185,10 +197,7 @@ def of_list(item: CompiledCodec) -> CompiledCodec:
             raise CodecMiss
         return [unpack_item(each) for each in value]
 
-    levels = item.levels + 1
-    return CompiledCodec(
-        pack, unpack, {list: list}, levels, item.is_plain, items=item.leaves
-    )
+    return _around(item, list, pack, unpack)
 
 
 def of_dict(keys: tuple[type, ...], item: CompiledCodec) -> CompiledCodec:
@@ -209,13 +218,10 @@ def of_dict(keys: tuple[type, ...], item: CompiledCodec) -> CompiledCodec:
     def unpack(value: Any) -> Any:
         return {key: unpack_item(each) for key, each in entries(value)}
 
-    levels = item.levels + 1
-    return CompiledCodec(
-        pack, unpack, {dict: dict}, levels, item.is_plain, items=item.leaves, keys=keys
-    )
+    return _around(item, dict, pack, unpack)._replace(keys=keys)
 
 
-def of_row(items: Sequence[CompiledCodec]) -> CompiledCodec:
+def of_fixed_list(items: Sequence[CompiledCodec]) -> CompiledCodec:
     """Return the codec for a list that has a fixed length, and a codec for each item."""
 
     def pack(value: Any, packer: Pack) -> Any:
@@ -243,7 +249,26 @@ def of_collection(cls: type[Any], items: CompiledCodec) -> CompiledCodec:
     def unpack(value: Any) -> Any:
         return cls(items.unpack(unpack_parts(_data_of(value, code))))
 
-    return CompiledCodec(pack, unpack, {cls: code}, items.levels)
+    return CompiledCodec(pack, unpack, {cls: code}, items.levels, shape=items.shape)
+
+
+def of_outermost_row(row: CompiledCodec) -> CompiledCodec | None:
+    """Return the codec that sends a row with its shape; None if it has no rows inside."""
+    if row.shape is None or not any(row.shape[1].values()):
+        return None
+    head = msgpack.packb([*row.shape, None]).removesuffix(msgpack.packb(None))
+    pack_row, unpack_row = row.pack, row.unpack
+
+    def pack(value: Any, packer: Pack) -> Any:
+        return extension((ext.ROWS, head + packer(pack_row(value, packer))))
+
+    def unpack(value: Any) -> Any:
+        data = _data_of(value, ext.ROWS)
+        if not data.startswith(head):
+            raise CodecMiss
+        return unpack_row(unpack_parts(data[len(head) :]))
+
+    return CompiledCodec(pack, unpack, {}, row.levels)
 
 
 def of_scalar(cls: type) -> CompiledCodec:

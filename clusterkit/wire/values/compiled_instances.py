@@ -6,6 +6,7 @@ valid keys and a known depth. So one pass checks and converts it, with all insta
 
 A compiled codec gives the same bytes as `Codec`, and has no side effects. So it may decline
 a value at any point, for any reason. `Codec` then starts again, and reports any error.
+A class with instances inside has a second compiled codec, which packs rows (`rows.py`).
 
 Without this shortcut, a call with 11 dataclasses or models each way takes 1.6 times the
 CPU time (`tests/bench/service.py . .+no_compiled_codec`).
@@ -19,9 +20,11 @@ import msgpack
 
 from clusterkit.wire.values import registration
 from clusterkit.wire.values.extensions import RECORD
+from clusterkit.wire.values.rows import MAX_WITH_KEYS, TooLongForRows
 
 if TYPE_CHECKING:
     from clusterkit.wire.values.compiled_codec import CompiledCodec, Pack
+    from clusterkit.wire.values.rows import RowPacker
 
 PAUSE: Final = 32
 """How many instances of a class skip the shortcut after one was declined. A declined value
@@ -38,12 +41,12 @@ _spare: list[Pack] = []  # one for each thread that packs at the same time
 
 
 class _CacheEntry:
-    """The compiled codec of a class, if any, and how many instances still skip it."""
+    """The compiled codecs of a class, if any, and how many instances still skip them."""
 
-    __slots__ = ("codec", "pause")
+    __slots__ = ("codec", "pause", "rows")
 
-    def __init__(self, codec: CompiledCodec | None) -> None:
-        self.codec, self.pause = codec, 0
+    def __init__(self, codec: CompiledCodec | None, rows: CompiledCodec | None) -> None:
+        self.codec, self.rows, self.pause = codec, rows, 0
 
     def codec_within(self, depth_left: int) -> CompiledCodec | None:
         """Return the codec for the next instance; None if it is paused or nests too deep."""
@@ -54,19 +57,35 @@ class _CacheEntry:
         return codec if codec is not None and codec.levels < depth_left else None
 
 
-_NONE: Final = _CacheEntry(None)
+_NONE: Final = _CacheEntry(None, None)
 
 
-def pack_instance(value: Any, depth_left: int) -> Any:
+def pack_instance(value: Any, depth_left: int, rows: RowPacker | None = None) -> Any:
     """Return the extension value for an instance; None if the shortcut declines.
 
-    The instance must nest fewer than `depth_left` levels deep.
+    Args:
+        value: The instance.
+        depth_left: It must nest fewer levels deep.
+        rows: Allows rows, and packs them.
+
+    Raises:
+        TooLongForRows: The record has to be packed again, without rows.
     """
     cls = type(value)
     entry = registration.derived.get(cls) or _of_class(cls)
     codec = entry.codec and entry.codec_within(depth_left)
     if codec is None:
         return None
+    if rows is not None and entry.rows is not None:
+        try:
+            packed = entry.rows.pack(value, rows)
+        except Exception:  # noqa: BLE001 - `Codec` tries again, and reports errors
+            entry.pause = PAUSE
+            return None
+        rows.size += len(packed.data)
+        if rows.size > MAX_WITH_KEYS:
+            raise TooLongForRows
+        return packed
     try:
         pack = _spare.pop()
     except IndexError:
@@ -83,7 +102,7 @@ def pack_instance(value: Any, depth_left: int) -> Any:
     return packed
 
 
-def unpack_instance(data: bytes, depth_left: int) -> Any:
+def unpack_instance(data: bytes, depth_left: int, code: int = RECORD) -> Any:
     """Return the instance in an extension value's bytes; None if the shortcut declines.
 
     The instance must nest fewer than `depth_left` levels deep.
@@ -93,10 +112,12 @@ def unpack_instance(data: bytes, depth_left: int) -> Any:
     name = name_in(data)
     entry = registration.derived.get(name) or _of_name(name)
     codec = entry.codec and entry.codec_within(depth_left)
+    if code != RECORD:
+        codec = codec and entry.rows
     if codec is None:
         return None
     try:
-        return codec.unpack(slice(RECORD, data))
+        return codec.unpack(slice(code, data))
     except Exception:  # noqa: BLE001 - `Codec` tries again, and reports errors
         entry.pause = PAUSE
         return None
@@ -117,9 +138,11 @@ def _of_class(cls: type) -> _CacheEntry:
     if registration.registered_name(cls) is None:
         return _NONE
     # Imported late: only a program that sends instances needs it.
-    from clusterkit.wire.values.codec_compiler import compile_codec  # noqa: PLC0415
+    from clusterkit.wire.values import codec_compiler  # noqa: PLC0415
 
-    known[cls] = entry = _CacheEntry(compile_codec(cls))
+    codec = codec_compiler.compile_codec(cls)
+    rows = codec_compiler.compile_rows(cls) if codec and codec.levels > 1 else None
+    known[cls] = entry = _CacheEntry(codec, rows)
     return entry
 
 
@@ -132,5 +155,6 @@ def _of_name(name: bytes) -> _CacheEntry:
     if cls is None:  # not kept: a peer may send any number of names
         return _NONE
     # Unpacking has its own pause, so a peer of another version does not slow down packing.
-    known[name] = entry = _CacheEntry((known.get(cls) or _of_class(cls)).codec)
+    of_class = known.get(cls) or _of_class(cls)
+    known[name] = entry = _CacheEntry(of_class.codec, of_class.rows)
     return entry

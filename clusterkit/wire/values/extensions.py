@@ -31,6 +31,7 @@ DECIMAL: Final = 8
 NODE: Final = 9
 REF: Final = 10
 RECORD: Final = 11
+ROWS: Final = 12
 
 
 def _node_parts(node: NodeInfo) -> list[Any]:

@@ -211,7 +211,7 @@ NESTS: tuple[Callable[[Random], Any], ...] = (
     lambda rng: array(rng),
     lambda rng: msgpack.ExtType(rng.randrange(20), rng.randbytes(rng.randrange(9))),
     lambda rng: msgpack.ExtType(rng.randrange(13), pack(wild(rng))),
-    lambda rng: msgpack.ExtType(rng.randrange(1, 12), rng.choice(INSIDE)),
+    lambda rng: msgpack.ExtType(rng.randrange(1, 13), rng.choice(INSIDE)),
 )
 
 

@@ -87,7 +87,7 @@ def test_the_dialer_learns_the_listeners_identity():
 def test_the_listener_learns_what_the_dialer_wants_to_resume():
     play = script(listener()).receives(Hello, sessions=2)
     play.sends(Challenge, sessions=5).receives(Proof, **TERMS, resume=RESUME)
-    proof = Proof(**TERMS, mine=101, fresh=102, yours=103, received=4)
+    proof = Proof(**TERMS, mine=101, fresh=102, yours=103, received=4, rows=1)
     play.reports(Proved, hello=replace(HELLO, sessions=2), proof=proof, sessions=5)
 
 
@@ -95,7 +95,8 @@ def test_the_dialer_learns_what_the_listener_resumes():
     play = script(dialer()).sends(Hello).receives(Challenge).sends(Proof)
     play.receives(Welcome, ring="", resume=Resume(mine=201, other=102, received=9))
     terms = {**TERMS, "ring": ""}
-    play.reports(Welcomed, welcome=Welcome(**terms, mine=201, held=102, received=9))
+    welcome = Welcome(**terms, mine=201, held=102, received=9, rows=1)
+    play.reports(Welcomed, welcome=welcome)
 
 
 def test_a_client_sends_its_role():

@@ -82,6 +82,7 @@ LARGEST = {
     "received": U64,
     "known": COUNTER,
     "pause": COUNTER,
+    "rows": U64,
     "reason": "é" * (MAX_TEXT // 2),
     "detail": "é" * (MAX_TEXT // 2),
 }
@@ -105,6 +106,7 @@ BAD = {
     "held": [*NOT_U64, 0],
     "received": NOT_U64,
     "pause": [*NOT_U64, COUNTER_LIMIT, U64],
+    "rows": NOT_U64,
     "known": [*NOT_U64, COUNTER_LIMIT, U64],
     "reason": ["x" * (MAX_TEXT + 1), "é" * MAX_TEXT, None, 1, b"tie"],
     "detail": ["x" * (MAX_TEXT + 1), "é" * MAX_TEXT, None, 1, b"tie"],
@@ -175,7 +177,7 @@ class TestField:
     def test_a_missing_field_is_refused(self, greeting, name):
         values = values_of(greeting)
         del values[name]
-        if name in ("known", "pause"):  # the protocol makes them optional
+        if name in ("known", "pause", "rows"):  # the protocol makes them optional
             assert read_greeting(frame_of(values, mac_of(greeting)))[0] == greeting
             return
         with pytest.raises(ProtocolError, match=f"KeyError\\('{name}'\\)"):

@@ -76,12 +76,18 @@ class Exchange:
     def __init__(self):
         hello, challenge = spec.HELLO, spec.CHALLENGE
         self.dialer = Dialer(
-            Identity(name=hello["name"], incarnation=hello["incarnation"]),
+            Identity(
+                name=hello["name"], incarnation=hello["incarnation"], reads_rows=False
+            ),
             spec.COOKIE,
             spec.DIALER_NONCE,
         )
         self.listener = Listener(
-            Identity(name=challenge["name"], incarnation=challenge["incarnation"]),
+            Identity(
+                name=challenge["name"],
+                incarnation=challenge["incarnation"],
+                reads_rows=False,
+            ),
             [spec.COOKIE],
             spec.LISTENER_NONCE,
         )
@@ -282,7 +288,12 @@ def test_the_page_lists_every_kind_of_record_with_its_fields():
 
 def test_the_page_lists_every_extension_type():
     listed = {int(code) for code, *_ in rows("## 9. Values")}
-    assert listed == {*extensions.DECODERS, extensions.REF, extensions.RECORD}
+    assert listed == {
+        *extensions.DECODERS,
+        extensions.REF,
+        extensions.RECORD,
+        extensions.ROWS,
+    }
 
 
 def test_the_page_shows_how_a_time_zone_is_named():

@@ -1,0 +1,205 @@
+"""Rows are sent only where a session can give them their keys, and change no limit."""
+
+from dataclasses import dataclass, make_dataclass
+
+import msgpack
+import pytest
+
+from clusterkit import GenServer, call
+from clusterkit.errors import MessageTooLarge
+from clusterkit.testing import simulated
+from clusterkit.wire import messages as m
+from clusterkit.wire.bulk import MAX_WHOLE
+from clusterkit.wire.burst import BurstWriter
+from clusterkit.wire.frame import MAX_FRAME
+from clusterkit.wire.session import FRAME_LIMIT, Session
+from clusterkit.wire.validation import Undecodable
+from clusterkit.wire.values import extensions as ext, rows
+from clusterkit.wire.values.class_codecs import Findings
+from clusterkit.wire.values.encoded import EncodedArguments
+from clusterkit.wire.values.registration import register
+from clusterkit.wire.values.stored_values import encode_stored
+from clusterkit.wire.values.stream_values import decode_value, encode_value
+from tests.property.both_ways import BothWays, codec_without
+from tests.sim.rings import form
+from tests.unit.wire.playbook import play_session
+
+
+@dataclass
+class Purchase:
+    item: str
+    count: int
+
+
+@dataclass
+class Cart:
+    id: int
+    items: list[Purchase]
+
+
+CART = Cart(7, [Purchase("tea", 2), Purchase("jam", 1)])
+FIELDS = {"id": None, "items": [["Purchase", {"item": None, "count": None}]]}
+
+
+@pytest.fixture(autouse=True)
+def codec(own_names):
+    register(Purchase)
+    register(Cart)
+    return codec_without("")
+
+
+def for_link(codec, value, limit=MAX_FRAME):
+    return codec.encode([m.REPLY, 1, value], limit, rows.FOR_LINK)
+
+
+def has_rows(data):
+    return b"\x0c\x93\xa4Cart" in data
+
+
+def read(codec, *payload):
+    value = msgpack.ExtType(ext.ROWS, msgpack.packb(payload))
+    return decode_value(codec, msgpack.packb(value))
+
+
+def test_rows_have_the_form_that_the_protocol_describes(codec):
+    payload = msgpack.packb(["Cart", FIELDS, [7, [["tea", 2], ["jam", 1]]]])
+    assert msgpack.unpackb(for_link(codec, CART))[m.VALUE] == (12, payload)
+
+
+def test_the_same_classes_are_built_straight_from_rows(codec, monkeypatch):
+    monkeypatch.delattr(rows, "with_keys")
+    assert codec.decode(b"\x91" + for_link(codec, CART)) == [[m.REPLY, 1, CART]]
+
+
+def test_only_what_is_encoded_for_a_link_has_rows(codec):
+    assert has_rows(for_link(codec, {"carts": [CART]}))
+    encoded = EncodedArguments(codec, "add", [CART], {}, codec.decode)
+    assert has_rows(encoded.record(m.CAST, "carts"))
+    assert not has_rows(codec.encode([m.REPLY, 1, CART]))
+    assert not has_rows(encode_value(codec, CART))
+    assert not has_rows(encode_stored(codec, CART, Findings()))
+    assert not has_rows(for_link(codec, (CART,)))
+
+
+def test_a_burst_has_rows_that_a_session_can_convert(codec):
+    writer = BurstWriter(codec, "carts", "add", 1)
+    assert writer.open([], 10, MAX_WHOLE)
+    assert writer.add((CART,))
+    [entry] = writer.close()
+    assert has_rows(entry[0])
+    keyed = codec.encode([m.CAST, "carts", "add", [CART], None])
+    assert rows.entry_with_keys(entry) == (keyed, m.CAST, "carts")
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        Cart(1, [Purchase("", 0)] * 2000),
+        [CART] * 1000,
+        [CART, "x" * MAX_WHOLE],
+        Cart(1, [Purchase("x" * MAX_WHOLE, 0)]),
+    ],
+    ids=["many rows", "many instances", "text beside", "text inside"],
+)
+def test_a_long_record_has_keys_and_rows_return_after_a_pause(codec, value):
+    assert for_link(codec, value) == codec_without("all").encode([m.REPLY, 1, value])
+    later = [has_rows(for_link(codec, CART)) for _ in range(100)]
+    assert (later[0], later[-1]) == (False, True)
+
+
+def test_a_limit_counts_the_bytes_with_keys():
+    reply = [m.REPLY, 1, Cart(1, [Purchase("", 0)] * 100)]
+    size = len(BothWays().encode(reply))
+    assert len(BothWays().send(reply)) < size / 4
+    assert BothWays(size).send(reply) is not None
+    assert BothWays(size - 1).send(reply) is None
+    with pytest.raises(MessageTooLarge):
+        for_link(codec_without(""), reply[m.VALUE], size - 1)
+
+
+def test_a_node_without_the_class_names_it(codec):
+    found = read(codec, "Cart", {"id": None, "items": [["Gift", {}]]}, [7, [[]]])
+    assert isinstance(found, Undecodable)
+    assert "Gift" in found.reason
+
+
+def test_fields_of_one_type_in_another_order_keep_their_values(codec):
+    point = register(make_dataclass("Point", [("x", int), ("y", int)]))
+    line = register(make_dataclass("Line", [("end", point)]))
+    fields = {"end": ["Point", {"y": None, "x": None}]}
+    assert read(codec, "Line", fields, [[1, 2]]) == line(point(x=2, y=1))
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        ("Cart", FIELDS, [7]),
+        ("Cart", FIELDS, [7, [["tea", 2, 3]]]),
+        ("Cart", FIELDS, {7: 0, "items": 0}),
+        ("Cart", FIELDS),
+        ("Cart", {"id": None, "items": []}, [7, []]),
+    ],
+)
+def test_invalid_rows_are_undecodable(codec, payload):
+    assert isinstance(read(codec, *payload), Undecodable)
+
+
+def test_short_rows_cannot_stand_for_endless_keys(codec):
+    fields = {"items": [["Purchase", {"k" * 10_000: None}]]}
+    assert "too long" in read(codec, "Cart", fields, [[[0]] * 10_000]).reason
+
+
+def test_bytes_that_only_look_like_rows_stay_as_they_are(codec):
+    data = codec.encode([m.REPLY, 1, [for_link(codec, CART), (1.5, {2: None})]])
+    assert rows.entry_with_keys((data, m.REPLY, 1))[0] == data
+
+
+def frames_of(play):
+    return [*iter(lambda: play.session.next_frame(0.0), None)]
+
+
+def records_in(frames):
+    return [
+        r for frame in frames for r in msgpack.unpackb(frame[20:-32]) if r[0] != m.PING
+    ]
+
+
+def test_a_peer_without_rows_gets_keys_in_frames_that_it_accepts_and_resumes(codec):
+    play = play_session(window_bytes=2**22, window_records=4096)
+    carts = [Cart(n, [Purchase("", 0)] * 500) for n in range(40)]
+    for cart in carts:
+        play.conversations.outbox.append(for_link(codec, cart), m.REPLY, 1)
+    assert play.conversations.outbox.size < MAX_WHOLE  # one frame, with rows
+    keyed = [msgpack.unpackb(codec.encode([m.REPLY, 1, cart])) for cart in carts]
+
+    first = records_in([play.session.next_frame(0.0)])
+    assert first == keyed[: len(first)]
+    play.rejects(ack=len(first) + 1)  # it has a number, but has not been sent
+
+    play.outgoing.resume(1)
+    again = play_session(conversations=play.conversations, window_bytes=2**22)
+    frames = frames_of(again)
+    assert records_in(frames) == keyed[1:]
+    assert max(map(len, frames)) < FRAME_LIMIT < sum(map(len, frames))
+    again.receives(ack=len(carts))
+    assert (again.outgoing.unacked, again.outgoing.unacked_bytes) == (0, 0)
+
+
+class Till(GenServer):
+    @call
+    def check(self, cart):
+        return cart
+
+
+@simulated(seeds=[0])
+async def test_two_nodes_agree_on_rows_in_both_directions(sim, monkeypatch):
+    frames, next_frame = [], Session.next_frame
+
+    def noted(session, now):
+        frames.append(next_frame(session, now))
+        return frames[-1]
+
+    a, _ = await form(sim, "ab", actors={"till": Till})
+    monkeypatch.setattr(Session, "next_frame", noted)
+    assert await a.call("till@b", "check", CART) == CART
+    assert sum(map(has_rows, filter(None, frames))) == 2
