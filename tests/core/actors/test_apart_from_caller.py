@@ -5,7 +5,7 @@ import sys
 import pytest
 import trio
 
-from clusterkit import GenServer, Middleware, call
+from clusterkit import GenServer, Middleware, call, cast
 from clusterkit.sagas.cleanup.blocks import is_cleaning_up
 from clusterkit.sagas.steps.loop_items import differs_by_item
 from tests.unit.nodes import alone, virtual
@@ -120,3 +120,49 @@ async def test_what_sagas_read_from_the_stack_ends_at_the_handlers_task():
             await trio.lowlevel.checkpoint()
         finally:
             assert await worker.call(Worker.read_frames, []) == (False, False)
+
+
+class Sink(GenServer):
+    mailbox = 4
+    count = 0
+
+    @cast
+    async def note(self):
+        self.count += 1
+
+    @call
+    async def total(self):
+        return self.count
+
+
+class Source(GenServer):
+    def __init__(self, send):
+        self.send = send
+
+    @call
+    async def emit(self):
+        self.send()
+
+    @cast
+    async def keep_calling(self, other):
+        for _ in range(100):
+            await other.call(Source.emit)
+
+
+@both_paths
+@pytest.mark.parametrize("caller", ["task", "actor"])
+@virtual
+async def test_a_loop_of_calls_lets_the_actor_run_that_they_cast_to(middleware, caller):
+    async with alone(middleware=middleware) as node:
+        sink = await node.start("sink", Sink)
+        source = await node.start("source", Source, lambda: sink.cast_nowait(Sink.note))
+        driver = await node.start("driver", Source, None)
+        await trio.sleep(1)
+        if caller == "actor":
+            await driver.cast(Source.keep_calling, source)
+            await sink.cast(Sink.note)  # it waits behind the driver, in one round
+            await trio.sleep(1)
+        else:
+            for _ in range(101):
+                await source.call(Source.emit)
+        assert await sink.call(Sink.total) == 101
