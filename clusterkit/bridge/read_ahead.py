@@ -17,11 +17,12 @@ from clusterkit.runtime.streams.end import YIELD_EVERY
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from clusterkit.bridge.copies import Copier
     from clusterkit.runtime.streams.end import StreamEnd
     from clusterkit.wire.stream_flow_control import Chunk
 
 MAX_BYTES: Final = 256 * 1024
-"""Encoded bytes of the messages that are decoded ahead."""
+"""Encoded bytes of the messages that are decoded ahead. One local message may pass that."""
 
 
 class StreamReadAhead:
@@ -29,14 +30,13 @@ class StreamReadAhead:
 
     Args:
         end: The stream's end.
-        decode: Returns the message in a chunk.
+        copier: Copies the messages of an actor of this node; None for another node's.
         is_on: Whether to decode ahead; a reader in the node's thread gains nothing by that.
     """
 
-    def __init__(
-        self, end: StreamEnd, decode: Callable[[Chunk], Any], *, is_on: bool
-    ) -> None:
-        self._end, self._decode = end, decode
+    def __init__(self, end: StreamEnd, copier: Copier | None, *, is_on: bool) -> None:
+        self._end, self._copier = end, copier
+        self._room = 0  # what is left of `MAX_BYTES`
         self._messages: deque[Any] = deque()
         self._decoded = 0  # chunks at the front of the stream, whether read or not
         self._pauses = 0 if is_on else 1
@@ -58,6 +58,7 @@ class StreamReadAhead:
             message = self._pop()
             self._grant()
         if message is NotImplemented and end.inflow.chunks:
+            self._room = MAX_BYTES
             message = self._decode(end.take())
             if not self._pauses:
                 self._fill()
@@ -93,10 +94,22 @@ class StreamReadAhead:
         for _ in range(min(read, len(end.inflow.chunks))):
             end.take()
 
+    def _decode(self, chunk: Chunk) -> Any:
+        end = self._end
+        value = end.value_of(chunk)
+        if self._copier is None:
+            return value
+        # A local chunk's size leaves out the texts and bytes that it shares with its sender.
+        copy = self._copier.value(value, self._use_room)
+        return end.restore(copy) if end.restore else copy  # members of enums again
+
+    def _use_room(self, size: int) -> None:
+        self._room -= size
+
     def _fill(self) -> None:
-        room = MAX_BYTES
         for chunk in [*islice(self._end.inflow.chunks, YIELD_EVERY)]:
-            if (room := room - chunk.size) < 0:
+            self._room -= chunk.size
+            if self._room < 0:
                 return
             try:
                 self._messages.append(self._decode(chunk))

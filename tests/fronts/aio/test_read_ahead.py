@@ -10,6 +10,7 @@ import trio
 
 from clusterkit import Config, GenServer, aio, stream
 from clusterkit.aio import bridge
+from clusterkit.bridge.read_ahead import MAX_BYTES
 from clusterkit.bridge.requests import RunEagerly
 from clusterkit.errors import BadMessage, StreamClosed, StreamTimeout
 from clusterkit.runtime.streams.end import StreamEnd
@@ -24,6 +25,12 @@ class Source(GenServer):
         for number in range(count):
             yield number
         await trio.sleep(pause)
+
+    @stream
+    async def pages(self, count, size):
+        page = bytes(size)
+        for number in range(count):
+            yield [number, page]
 
 
 @pytest.fixture(autouse=True)
@@ -73,6 +80,19 @@ async def test_only_what_was_read_leaves_the_streams_buffer(at):
         assert [await anext(incoming) for _ in range(10)] == list(range(10))
         await until(lambda: len(inflow_of(incoming).chunks) == 40)
         assert await incoming.collect() == list(range(10, 50))
+
+
+@pytest.mark.parametrize("size", [MAX_BYTES // 4, MAX_BYTES])
+@on_asyncio
+async def test_few_large_messages_are_decoded_ahead(at, size):
+    async with (
+        source(at, stream_bytes=2**23) as (ref, _),
+        ref.stream(Source.pages, 12, size) as incoming,
+    ):
+        await incoming.result()
+        assert await anext(incoming) == [0, bytes(size)]
+        assert len(incoming._handle._ahead._messages) == (MAX_BYTES - 1) // size
+        assert [number async for number, _ in incoming] == list(range(1, 12))
 
 
 @on_asyncio
