@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from functools import partial
 from struct import Struct
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
@@ -32,9 +33,13 @@ MAX_FRAME: Final = 2**32 - 1
 SEALED_OVERHEAD: Final = HEADER.size + TAG_BYTES - LENGTH.size
 """What the length of a sealed frame counts beside its records."""
 
-pack: Final[Callable[[object], bytes]] = msgpack.Packer().pack
-"""Encodes values of msgpack's own types. `msgpack.packb` would allocate 256 KiB each
-time, even to answer a stranger."""
+pack: Final[Callable[[object], bytes]] = (
+    msgpack.packb
+    if isinstance(msgpack.Packer.pack, FunctionType)
+    else msgpack.Packer().pack
+)
+"""Encodes values of msgpack's own types, in any thread. The native `packb` would allocate
+256 KiB each time, even to answer a stranger. But threads cannot share a packer in Python."""
 
 unpack: Final[Callable[[bytes], Any]] = partial(msgpack.unpackb, strict_map_key=False)
 """Decodes what `pack` has encoded; not for the bytes of a peer."""

@@ -267,3 +267,20 @@ print(codec.is_shallow(body))
 def test_without_native_code_the_walks_remain():
     said = subprocess.check_output([sys.executable, "-c", WITHOUT_NATIVE_CODE])
     assert said.split() == [b"930301919101", b"False"]
+
+
+PACKS_MEANWHILE = """
+import os
+os.environ["MSGPACK_PUREPYTHON"] = "1"
+from clusterkit.wire.frame import pack
+class Interrupted(list):
+    def __getitem__(self, index):
+        print(pack("other").hex())  # as another thread may
+        return super().__getitem__(index)
+print(pack(Interrupted([1])).hex())
+"""
+
+
+def test_without_native_code_threads_share_no_packer():
+    said = subprocess.check_output([sys.executable, "-c", PACKS_MEANWHILE])
+    assert said.split() == [b"a56f74686572", b"9101"]
