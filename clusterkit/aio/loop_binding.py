@@ -148,6 +148,7 @@ def bind_loop(
     # the references of code that is no trio task.
     runtime.thread = binding.bridge.guard
     runtime.foreign = SameThreadReferences(binding.bridge)
+    runtime.first_casts = None
     return binding
 
 
