@@ -110,9 +110,11 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
     ) -> asyncio.Task[None]:
         """Start a task between two time slices, eagerly if possible.
 
-        The loop must close the async generators that the task begins, so its hooks apply.
+        It overtakes no work that waits for a slice, or a row of handlers could fill a queue
+        before its reader runs. The loop must close the async generators that the task begins,
+        so its hooks apply.
         """
-        if not self._hooks:
+        if self._has_work or not self._hooks:
             return self.create_task(coroutine, name=name)
         former = sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(*self._hooks)

@@ -179,3 +179,28 @@ def test_the_loop_closes_a_generator_that_a_handler_drops_before_its_first_wait(
 
     with blocking.create_cluster("a", **OPTIONS, actors={"reader": Reader}) as node:
         assert [node.call("reader", "read_one") for _ in range(2)] == ["first"] * 2
+
+
+def test_a_row_of_handlers_lets_the_task_run_that_they_feed():
+    class Feeder(aio.GenServer):
+        @call
+        async def feed_and_read(self):
+            self.queue = asyncio.Queue(4)
+            self.reader = asyncio.create_task(self.read())
+            for n in range(20):
+                await self.node.cast(self.name, "feed", n)
+
+        async def read(self):
+            return [await self.queue.get() for _ in range(20)]
+
+        @cast
+        async def feed(self, n):
+            self.queue.put_nowait(n)
+
+        @call
+        async def result(self):
+            return await self.reader
+
+    with blocking.create_cluster("a", **OPTIONS, actors={"feeder": Feeder}) as node:
+        node.call("feeder", "feed_and_read")
+        assert node.call("feeder", "result") == [*range(20)]
