@@ -179,7 +179,7 @@ class _Block:
         started.on_done, ended.on_done = waiter.notify, self._notify_end
         self._thread.start(started, ended)
         try:
-            await waiter.wait()
+            await waiter.future
         except asyncio.CancelledError:
             with suppress(asyncio.CancelledError):  # the first one goes on
                 await self.end()

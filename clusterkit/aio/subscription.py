@@ -53,7 +53,7 @@ class AioSubscription(Subscription[E_co]):
             # This registers the wake-up, unless an update has arrived meanwhile.
             if cursor.may_sleep(waiter.notify):
                 try:
-                    await waiter.wait()
+                    await waiter.future
                 finally:
                     cursor.stop_sleeping()
         return update

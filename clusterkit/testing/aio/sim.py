@@ -145,7 +145,7 @@ class AioSimulation:
 
         self._sim._nursery.start_soon(work)  # noqa: SLF001
         try:
-            await waiter.wait()
+            await waiter.future
         except asyncio.CancelledError:
             scope.cancel()
             await waiter.wait_shielded()
