@@ -237,7 +237,9 @@ class Acceptor:
         if is_taken or client.gone or listener.cookie not in self._kernel.cookies:
             return False  # that has happened while the Welcome was being written
         client.cookie = listener.cookie
-        client.set_message_limit(proved.proof.max_message)
+        client.set_message_limit(
+            proved.proof.max_message, reads_rows=proved.proof.rows == 1
+        )
         client.attach(stream, self._session(listener, client, proved.proof.pause))
         return True
 
@@ -302,7 +304,7 @@ class Acceptor:
         link.given_up = None
         link.cookie = listener.cookie
         link.ring = proof.ring
-        link.set_message_limit(proof.max_message)
+        link.set_message_limit(proof.max_message, reads_rows=proof.rows == 1)
         link.address = Address(proof.host, proof.port)
         # The ring may learn this address later than the next dial needs it.
         kernel.addresses.hint(NodeInfo(link.name, *link.address))

@@ -238,7 +238,7 @@ async def _shake_hands(
     welcome = welcomed.welcome
     node.conversations.conclude(welcome, challenged.incarnation)
     node.ring = welcome.ring
-    node.set_message_limit(welcome.max_message)
+    node.set_message_limit(welcome.max_message, reads_rows=welcome.rows == 1)
     now = trio.current_time()
     return node, open_session(
         dialer, node.conversations, codec, config, now, dialer=True

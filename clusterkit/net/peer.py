@@ -24,6 +24,7 @@ from clusterkit.wire.outbox_entry import OutboxEntry
 from clusterkit.wire.peer_ending import ALL, PeerEnding
 from clusterkit.wire.resume import Conversations, FailedRecords
 from clusterkit.wire.stream_flow_control import WindowExcess
+from clusterkit.wire.values import rows
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
@@ -199,6 +200,7 @@ class Peer:
         holds_casts: Whether this node has returned casts to the peer.
         progress: What the repeated Chokes of the actors in `choked` have said.
         max_message: Largest message that the peer accepts, in bytes.
+        row_limit: The same if the peer is known to take rows (`wire/values/rows.py`); else 0.
         open_calls: Unanswered calls from the peer, by id. Compare their records by
             identity, because a restarted peer may use an id again.
         dependents: How many calls, streams and monitors here wait for the peer.
@@ -236,6 +238,7 @@ class Peer:
         "outbox",
         "progress",
         "resumes",
+        "row_limit",
         "served_streams",
         "standing",
         "window_excess",
@@ -256,6 +259,7 @@ class Peer:
         self.holds_casts = False
         self.progress: dict[str, MailboxProgress] = {}
         self.max_message = self.outbox.most_under_way = config.max_message
+        self.row_limit = 0
         self.open_calls: dict[int, Record] = {}
         self.dependents = self.standing = self.served_streams = 0
         self.window_excess = WindowExcess()
@@ -440,14 +444,17 @@ class Peer:
         max_bytes = min(self.fast_path_bytes, self.max_message, MAX_WHOLE)
         return self.outbox.begin_burst(burst, self.fast_path_messages, max_bytes)
 
-    def set_message_limit(self, theirs: int) -> None:
+    def set_message_limit(self, theirs: int, *, reads_rows: bool) -> None:
         """Note the largest message that the peer accepts.
 
         Args:
             theirs: The peer's limit in bytes.
+            reads_rows: Whether it has said that it reads rows.
         """
         self.max_message = min(self._config.max_message, theirs)
         self.outbox.most_under_way = self.max_message
+        takes_rows = reads_rows and self.max_message >= rows.MIN_LIMIT
+        self.row_limit = self.max_message if takes_rows else 0
 
     def wake(self) -> None:
         """Send queued messages soon, together with others that are queued meanwhile."""

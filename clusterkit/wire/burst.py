@@ -59,17 +59,27 @@ class BurstWriter:
         actor: Their receiver.
         event: Its handler.
         arity: Their number of arguments.
+        has_rows: Whether those may have rows (`values/rows.py`).
 
     Attributes:
         size: Bytes of the records that it has collected.
     """
 
-    def __init__(self, codec: Codec, actor: Any, event: str, arity: int) -> None:
+    def __init__(
+        self,
+        codec: Codec,
+        actor: Any,
+        event: str,
+        arity: int,
+        *,
+        has_rows: bool = False,
+    ) -> None:
         self.size = 0
         self._codec = codec
         self._actor = actor
         self._event = event
         self._arity = arity
+        self._has_rows = has_rows
         empty = codec.encode([CAST, actor, event, [], None])
         self._head = empty.removesuffix(array_header(0) + _TAIL) + array_header(arity)
         self._overhead = len(self._head) + len(_TAIL)
@@ -99,7 +109,8 @@ class BurstWriter:
             size += len(data)
         self._arguments, self.size = arguments, size
         self._max_casts, self._max_bytes = max_casts, max_bytes
-        self._row_limit = (max_bytes - self._overhead) // (self._arity or 1)
+        if self._has_rows:
+            self._row_limit = (max_bytes - self._overhead) // (self._arity or 1)
         return True
 
     def offer(self, actor: object, event: object, args: Sequence[Any]) -> bool:

@@ -102,6 +102,13 @@ def pack_instance(value: Any, depth_left: int, rows: RowPacker | None = None) ->
     return packed
 
 
+def end_pauses() -> None:
+    """Let all classes take the shortcut again. A pause decides whether rows are sent."""
+    for entry in [*registration.derived.values()]:
+        if type(entry) is _CacheEntry:
+            entry.pause = 0
+
+
 def unpack_instance(data: bytes, depth_left: int, code: int = RECORD) -> Any:
     """Return the instance in an extension value's bytes; None if the shortcut declines.
 

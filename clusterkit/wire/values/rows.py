@@ -7,7 +7,10 @@ exactly the usual bytes. Whoever has other classes than the sender reads those b
 Rows are only in records that go straight into an outbox, and never inside another
 extension value or in a record that is sent in pieces. So a session can find them all, and
 converts them for a peer that does not read them. Whatever is stored or passed on as bytes
-has keys. docs/internals/wire-protocol.md describes the form in section 9.5.
+has keys. A record loses its rows before it enters the outbox of a peer that is not known
+to take them, so that limits count the bytes that are sent.
+
+docs/internals/wire-protocol.md describes the form in section 9.5.
 """
 
 from __future__ import annotations
@@ -25,12 +28,17 @@ from clusterkit.wire.values.extensions import RECORD, ROWS, TUPLE
 if TYPE_CHECKING:
     from clusterkit.wire.outbox_entry import RawEntry
 
-FOR_LINK: Final = True
-"""Tells `Codec.encode` that the bytes only go into an outbox, or back into a codec."""
-
 MAX_WITH_KEYS: Final = MAX_WHOLE // 2
 """Most bytes that a record with rows would have with keys. It is then sent whole in either
 form, even if it gets its address and the header of a durable call later."""
+
+MIN_LIMIT: Final = 2 * MAX_WHOLE
+"""Lowest `max_message` of a peer that gets rows. No record with rows is longer with keys, not
+even a cast of a burst, whose arguments are packed one by one."""
+
+MAX_CONVERTED: Final = 4 * MAX_WHOLE
+"""Most bytes of rows that a codec converts in one frame or large record: those of a full
+frame. A large record of a peer could otherwise stand for gigabytes."""
 
 _KINDS: Final = frozenset({CALL, CAST, REPLY})
 _START: Final = bytes((ROWS, 0x93))  # the code, and the header of an array of three
@@ -68,15 +76,26 @@ def with_keys(data: bytes) -> bytes:
         Exception: Any, if the bytes are invalid.
     """
     name, fields, row = _unpack(data)
-    return _Expansion().of_row(name, fields, row)
+    return _Expansion(MAX_WHOLE - len(data)).of_row(name, fields, row)
+
+
+def without_rows(record: bytes) -> bytes:
+    """Return an encoded record with keys in place of its rows, if it has any."""
+    if len(record) > MAX_WHOLE or _START not in record:
+        return record
+    try:
+        keyed: bytes = msgpack.packb(_unpack(record, ext_hook=_extension_with_keys))
+    except Exception:  # noqa: BLE001 - a peer may return any bytes as a cast
+        return record  # its receiver reports what is wrong
+    return keyed
 
 
 def entry_with_keys(entry: RawEntry) -> RawEntry:
-    """Return an entry of an outbox without rows; the same one if it surely has none."""
+    """Return an entry of an outbox without rows."""
     data, kind, about = entry
-    if kind not in _KINDS or not isinstance(data, bytes) or _START not in data:
+    if kind not in _KINDS or not isinstance(data, bytes):
         return entry
-    return msgpack.packb(_unpack(data, ext_hook=_extension_with_keys)), kind, about
+    return without_rows(data), kind, about
 
 
 def _extension_with_keys(code: int, data: bytes) -> Any:
@@ -86,11 +105,11 @@ def _extension_with_keys(code: int, data: bytes) -> Any:
 
 
 class _Expansion:
-    """Gives the rows of one extension value their keys."""
+    """Gives the rows of one extension value their keys, which may have `room` bytes."""
 
-    def __init__(self) -> None:
+    def __init__(self, room: int) -> None:
         self._pack = msgpack.Packer().pack
-        self._room = MAX_WHOLE  # a short row of a peer could stand for long keys
+        self._room = room  # a short row of a peer could stand for long keys
 
     def of_row(self, name: str, fields: dict[str, Any], row: list[Any]) -> bytes:
         if type(row) is not list:

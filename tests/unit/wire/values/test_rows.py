@@ -1,17 +1,19 @@
 """Rows are sent only where a session can give them their keys, and change no limit."""
 
 from dataclasses import dataclass, make_dataclass
+from functools import partial
 
 import msgpack
 import pytest
 
-from clusterkit import GenServer, call
+from clusterkit import Config, GenServer, call, cast
 from clusterkit.errors import MessageTooLarge
-from clusterkit.testing import simulated
+from clusterkit.testing import aio, simulate, simulated
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.burst import BurstWriter
 from clusterkit.wire.frame import MAX_FRAME
+from clusterkit.wire.handshake import Identity
 from clusterkit.wire.session import FRAME_LIMIT, Session
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values import extensions as ext, rows
@@ -21,7 +23,7 @@ from clusterkit.wire.values.registration import register
 from clusterkit.wire.values.stored_values import encode_stored
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 from tests.property.both_ways import BothWays, codec_without
-from tests.sim.rings import form
+from tests.sim.rings import form, until
 from tests.unit.wire.playbook import play_session
 
 
@@ -49,7 +51,7 @@ def codec(own_names):
 
 
 def for_link(codec, value, limit=MAX_FRAME):
-    return codec.encode([m.REPLY, 1, value], limit, rows.FOR_LINK)
+    return codec.encode([m.REPLY, 1, value], limit, limit)
 
 
 def has_rows(data):
@@ -82,7 +84,7 @@ def test_only_what_is_encoded_for_a_link_has_rows(codec):
 
 
 def test_a_burst_has_rows_that_a_session_can_convert(codec):
-    writer = BurstWriter(codec, "carts", "add", 1)
+    writer = BurstWriter(codec, "carts", "add", 1, has_rows=True)
     assert writer.open([], 10, MAX_WHOLE)
     assert writer.add((CART,))
     [entry] = writer.close()
@@ -149,6 +151,29 @@ def test_short_rows_cannot_stand_for_endless_keys(codec):
     assert "too long" in read(codec, "Cart", fields, [[[0]] * 10_000]).reason
 
 
+def test_a_large_record_has_no_more_rows_converted_than_a_frame(codec):
+    fields = {"id": None, "items": [["Purchase", {"count": None, "item": None}]]}
+    payload = msgpack.packb(["Cart", fields, [7, [[1, "x" * 20_000]]]])
+    count = FRAME_LIMIT // len(payload)
+    body = msgpack.packb([msgpack.ExtType(ext.ROWS, payload)] * (count + 1))
+    for _ in range(2):
+        assert [*map(type, codec.decode(body))] == [Cart] * count + [Undecodable]
+
+
+def test_long_rows_are_not_copied_for_each_of_their_levels(codec):
+    assert "too long" in read(codec, "Cart", {"x": None}, [b"x" * MAX_WHOLE]).reason
+
+
+@pytest.mark.parametrize(
+    "payload", [b"\x93a", msgpack.packb(["", {"": []}, [1]]), msgpack.packb([1, 2, 3])]
+)
+def test_a_session_passes_on_a_returned_cast_with_damaged_rows(payload):
+    record = [m.CAST, "carts", "add", [msgpack.ExtType(ext.ROWS, payload)], None]
+    play = play_session()
+    play.conversations.outbox.append(msgpack.packb(record), m.CAST, "carts")
+    assert records_in(frames_of(play)) == [record]
+
+
 def test_bytes_that_only_look_like_rows_stay_as_they_are(codec):
     data = codec.encode([m.REPLY, 1, [for_link(codec, CART), (1.5, {2: None})]])
     assert rows.entry_with_keys((data, m.REPLY, 1))[0] == data
@@ -186,6 +211,17 @@ def test_a_peer_without_rows_gets_keys_in_frames_that_it_accepts_and_resumes(cod
 
 
 class Till(GenServer):
+    def __init__(self):
+        self.carts = []
+
+    @cast
+    def note(self, cart):
+        self.carts.append(cart)
+
+    @call
+    def noted(self):
+        return self.carts
+
     @call
     def check(self, cart):
         return cart
@@ -203,3 +239,57 @@ async def test_two_nodes_agree_on_rows_in_both_directions(sim, monkeypatch):
     monkeypatch.setattr(Session, "next_frame", noted)
     assert await a.call("till@b", "check", CART) == CART
     assert sum(map(has_rows, filter(None, frames))) == 2
+
+
+def test_a_seed_repeats_its_run_after_a_value_that_has_no_rows():
+    async def main(sim):
+        a, _ = await form(sim, "ab", actors={"till": Till})
+        await a.call("till@b", "check", CART)
+        await a.call("till@b", "check", Cart("no number", []))
+
+    assert simulate(main).hash == simulate(main).hash
+
+
+WIDE = Cart(1, [Purchase("", 0)] * 500)  # 1.5 kB as rows, 13 kB with keys
+SMALL = Config(max_message=4096)
+
+
+@aio.simulated(seeds=[0])
+async def test_a_lower_limit_of_the_peer_counts_the_keys_of_encoded_arguments(sim):
+    a = await sim.start("a")
+    b = await sim.start("b", actors={"till": Till}, config=SMALL)
+    await a.meet(b.address)
+    assert await a.call("till@b", "check", CART) == CART
+    for send in (a.call, a.cast):
+        with pytest.raises(MessageTooLarge):
+            await send("till@b", "note", WIDE)
+
+
+@simulated(seeds=[0])
+async def test_a_peer_that_returns_with_a_lower_limit_gets_no_queued_rows_above_it(sim):
+    a, _ = await form(sim, "ab", actors={"till": Till}, disk=True)
+    link = a._runtime.kernel.peers["b"]
+    await sim.crash("b")
+    await until(lambda: link.connection is None)
+    for cart in (WIDE, CART):
+        await a.cast("till@b", "note", cart)
+    assert sum(has_rows(entry.data) for entry in link.outbox) == 2
+    await sim.start("b", actors={"till": Till}, config=SMALL, disk=True)
+    await until(lambda: link.connection is not None)
+    assert await a.call("till@b", "noted") == [CART]
+
+
+@simulated(seeds=[0])
+async def test_the_outbox_for_a_peer_without_rows_counts_keys(sim, monkeypatch):
+    old = partial(Identity, reads_rows=False)
+    monkeypatch.setattr("clusterkit.node.assembly.Identity", old)
+    a, _ = await form(sim, "ab", actors={"till": Till})
+    till, runtime = a.ref(Till, "till", at="b"), a._runtime
+    for _ in range(30):  # enough for a burst
+        till.cast_nowait(Till.note, CART)
+    moved = [m.CAST, "till", "note", [CART], None]
+    runtime.outbound.send_again(
+        "b", "till", runtime.encode(moved, MAX_WHOLE, MAX_WHOLE)
+    )
+    queued = [entry.data for entry in runtime.kernel.peers["b"].outbox]
+    assert queued == [runtime.encode(moved)] * 31
