@@ -484,6 +484,7 @@ async def test_a_supervisor_restarts_a_child_whose_turn_hangs():
 
     async with alone(actors={"tree": Tree}) as node:
         await node.call("w", "begin", hangs)
+        await trio.sleep(1)  # its turn has begun
         with pytest.raises(RemoteFault):
             await node.call("other", "do", None)
         await trio.sleep(30)

@@ -1,4 +1,4 @@
-"""Handlers without `async` behave like others, whichever task runs them."""
+"""Handlers without `async` behave like others, on whichever stack they run."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from trio.testing import wait_all_tasks_blocked
 from clusterkit import Config, GenServer, Rejected, call, cast, create_cluster, later
 from clusterkit.errors import BadArguments, CallTimeout, ConfigError, RemoteFault
 from clusterkit.testing import simulate
+from tests.unit.runtime.stacks import is_within
 
 owner = ContextVar("owner", default="caller")
 
@@ -40,7 +41,8 @@ class Plain(GenServer):
 
     @call
     def about(self):
-        at_once = trio.lowlevel.current_task() is not self.task
+        assert trio.lowlevel.current_task() is self.task
+        at_once = is_within("run_woken") or is_within("release")
         return at_once, self.caller.node, owner.get()
 
     @call
