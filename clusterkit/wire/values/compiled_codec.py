@@ -18,8 +18,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
 
+from clusterkit.shortcuts import is_on
 from clusterkit.wire.values import extensions as ext
 from clusterkit.wire.values.compiled_instances import name_in
+from clusterkit.wire.values.native_validation import HAS_ORMSGPACK, pack_plain
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -53,6 +55,7 @@ class CompiledCodec(NamedTuple):
         items: The same for the items, if its values are lists or maps.
         keys: The types of the keys, if they are maps.
         shape: Where its values have rows (`rows.py`); None if they have none.
+        for_lists: `pack` and `unpack` for a list of its values, which save a call for each.
     """
 
     pack: Callable[[Any, Pack], Any]
@@ -64,6 +67,7 @@ class CompiledCodec(NamedTuple):
     items: tuple[type, ...] = ()
     keys: tuple[type, ...] = ()
     shape: list[Any] | None = None
+    for_lists: tuple[Callable[[Any, Pack], Any], Callable[[Any], Any]] | None = None
 
 
 def _map_of(pairs: Iterable[tuple[Any, Any]]) -> dict[Any, Any]:
@@ -178,6 +182,8 @@ def _around(item: CompiledCodec, cls: type, pack: Any, unpack: Any) -> CompiledC
 
 def of_list(item: CompiledCodec) -> CompiledCodec:
     """Return the codec for a list."""
+    if item.for_lists is not None:
+        return _around(item, list, *item.for_lists)
     most, pack_item, unpack_item = _most_items(item), item.pack, item.unpack
     leaves = frozenset(item.leaves)
 
@@ -258,9 +264,15 @@ def of_outermost_row(row: CompiledCodec) -> CompiledCodec | None:
         return None
     head = msgpack.packb([*row.shape, None]).removesuffix(msgpack.packb(None))
     pack_row, unpack_row = row.pack, row.unpack
+    tries_plain = HAS_ORMSGPACK and is_on("native_validation")
 
     def pack(value: Any, packer: Pack) -> Any:
-        return extension((ext.ROWS, head + packer(pack_row(value, packer))))
+        nonlocal tries_plain
+        parts = pack_row(value, packer)
+        if not tries_plain or (data := pack_plain(parts)) is None:
+            tries_plain = False  # the next instance is likely to be declined, too
+            data = packer(parts)
+        return extension((ext.ROWS, head + data))
 
     def unpack(value: Any) -> Any:
         data = _data_of(value, ext.ROWS)

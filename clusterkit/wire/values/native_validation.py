@@ -17,6 +17,8 @@ The depth of a value is at most the number of its bytes that could begin an arra
 map. If there are too many, this module fills most of msgpack's stack and lets it skip the
 data, which fails for a deep value. That stack is not documented, so it is tested at import.
 
+ormsgpack also packs the rows that a compiled codec has checked, if they are plain.
+
 Without this shortcut, a nested dict of 1 kB takes 2.8 times the CPU time to encode, and
 1.5 times to decode.
 """
@@ -91,6 +93,16 @@ def check_and_pack(value: Any, depth_left: int) -> tuple[bytes | None, int]:
     levels = most_levels(data, depth_left // 2)
     # One more is for a set, whose items are packed one by one.
     return None, depth_left - levels - 1 if levels else 0
+
+
+def pack_plain(value: Any) -> bytes | None:
+    """Return the bytes of a checked value; None if it is left to msgpack, which is slower."""
+    if getrefcount(_EXT) + getrefcount(_FRAGMENT) > _UNUSED:
+        return None
+    try:
+        return packb(value, None, _ONLY_PLAIN)
+    except TypeError:  # such as an extension value, or a key that is no text
+        return None
 
 
 def most_levels(data: Any, limit: int) -> int:

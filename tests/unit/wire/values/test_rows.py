@@ -68,6 +68,19 @@ def test_rows_have_the_form_that_the_protocol_describes(codec):
     assert msgpack.unpackb(for_link(codec, CART))[m.VALUE] == (12, payload)
 
 
+@pytest.mark.parametrize("count", [0.1, -(2**63), 2**64 - 1, "é", b"", None, True])
+def test_rows_have_the_same_bytes_after_one_with_an_extension_value(codec, count):
+    line = make_dataclass("Line", [("count", object), ("sizes", tuple | None)])
+    order = make_dataclass("Order", [("lines", list[line])])
+    register(line)
+    register(order)
+    plain, other = order([line(count, None)]), order([line(count, (1, 2))])
+    before = for_link(codec, plain)
+    assert codec.decode(b"\x91" + for_link(codec, other)) == [[m.REPLY, 1, other]]
+    assert b"\x0c\x93\xa5Order" in before
+    assert for_link(codec, plain) == before
+
+
 def test_the_same_classes_are_built_straight_from_rows(codec, monkeypatch):
     monkeypatch.delattr(rows, "with_keys")
     assert codec.decode(b"\x91" + for_link(codec, CART)) == [[m.REPLY, 1, CART]]
