@@ -160,6 +160,22 @@ async def test_all_callers_in_a_pass_share_one_budget():
 
 
 @virtual
+async def test_a_call_through_a_further_actor_spends_its_time_once():
+    def block():
+        current_clock().jump(0.22 * PASS_SECONDS)
+
+    async with alone() as node:
+        last = await idle(node, block)
+        first = await idle(node, partial(last.call, Doer.do))
+        passes = Passes()
+        for _ in range(5):
+            await first.call(Doer.do_async)
+        assert passes.count == 0
+        await first.call(Doer.do_async)
+        assert passes.count > 0
+
+
+@virtual
 async def test_each_kind_of_step_holds_a_task_as_often_as_trio_does():
     """Hibernation compares these counts between steps."""
 
