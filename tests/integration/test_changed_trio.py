@@ -17,8 +17,8 @@ import trio
 from clusterkit import trio_internals
 
 PROGRAM = Path(__file__).with_name("on_changed_trio.py")
-QUEUE = ["run_queue"]
-SLEEP, TASK = [*QUEUE, "sleep"], [*QUEUE, "task"]
+QUEUE, WATCH = ["run_queue"], ["read_watch"]
+SLEEP, TASK = [*WATCH, *QUEUE, "sleep"], [*WATCH, *QUEUE, "task"]
 RESCHEDULE = r"(?m)^        assert task\._runner is self\n"
 BATCH = r"batch\.sort\(key=lambda t: t\._counter\)"
 ABORT = r"task\._abort_func = msg\.abort_func"
@@ -76,6 +76,7 @@ CHANGES = {
         QUEUE,
         True,
     ),
+    "renamed reader": ({r"\bread_task\b": "reader"}, WATCH, True),
     "renamed run queue": ({r"\brunq\b": "ready"}, [], False),
     "renamed generator": ({r"\b_r\b": "_random"}, [], False),
     "no switch for a fixed order": ({BATCH: "pass"}, [], False),

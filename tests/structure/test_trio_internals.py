@@ -15,6 +15,7 @@ ANYTHING = {
     "trio_internals.py",
     "testing/virtual_clock.py",
     "aio/driver.py",
+    "net/read_watch.py",
     "runtime/run_queue.py",
     "runtime/process/open_scopes.py",
 }
