@@ -26,6 +26,7 @@ from clusterkit.blocking.process_node import (
     process_client as process_client,
     process_node as process_node,
 )
+from clusterkit.blocking.processes import in_process as in_process
 from clusterkit.blocking.ref import (
     BlockingIdempotentRef as BlockingIdempotentRef,
     BlockingRef as BlockingRef,

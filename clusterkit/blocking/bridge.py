@@ -83,7 +83,7 @@ class Bridge(BaseBridge[Literal[False]]):
                 "loop of this thread: await the node of clusterkit.aio instead, or make "
                 "the call in another thread"
             )
-        if thread.loop is not None and _running_loop() is thread.loop:
+        if thread.loop is not None and running_loop() is thread.loop:
             raise ClusterError(
                 "a blocking call would hold the asyncio loop that the node's handlers "
                 "may need: await the node of clusterkit.aio instead"
@@ -119,7 +119,8 @@ class Bridge(BaseBridge[Literal[False]]):
         return request.outcome()
 
 
-def _running_loop() -> asyncio.AbstractEventLoop | None:
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    """Return the asyncio loop that runs in this thread, if any."""
     try:
         return asyncio.get_running_loop()
     except RuntimeError:

@@ -54,7 +54,7 @@ little CPU time on a loaded machine."""
 
 THREADS: Final = {
     "cause": "other threads hold the GIL",
-    "remedy": "run Python code that computes in a ProcessPoolExecutor",
+    "remedy": "run Python code that computes with in_process",
 }
 COLLECTION: Final = {
     "cause": "garbage collection",

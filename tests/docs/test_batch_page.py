@@ -10,7 +10,6 @@ import signal
 import socket
 import subprocess
 import sys
-from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
 
@@ -22,7 +21,7 @@ from clusterkit import now
 from clusterkit.testing import simulated
 from tests.fronts.web.dashboard.chromium import PROGRAM, chromium
 from tests.integration.nodes import COOKIE
-from tests.waiting import TIMEOUT, eventually
+from tests.waiting import eventually
 
 from .checkouts import ROOT
 from .pages import LINK, blocks
@@ -54,8 +53,6 @@ def folder(tmp_path, monkeypatch):
 def example(folder, monkeypatch, own_names):
     """The page's test module, for the names that it imports."""
     monkeypatch.syspath_prepend(folder)
-    # A real pool would leave its resource tracker as a child of pytest.
-    monkeypatch.setattr("pool.pool", Executor)
     yield importlib.import_module("test_batches")
     for file in folder.glob("*.py"):
         sys.modules.pop(file.stem, None)
@@ -77,40 +74,6 @@ def test_the_page_shows_the_whole_file(block):
 @pytest.mark.usefixtures("folder")
 def test_the_public_task_prints_its_result():
     assert re.fullmatch(r"request \S+\nsent to ann@example.com\n", output_of("mail.py"))
-
-
-CRASH_IN_THE_POOL = """
-import asyncio, os, sys
-from pool import in_process
-
-async def main():
-    for call in [(os._exit, 1), (abs, -42)]:
-        (result,) = await asyncio.gather(in_process(*call), return_exceptions=True)
-        print(repr(result), flush=True)
-    sys.stdin.read()
-
-asyncio.run(main())
-"""
-
-
-@pytest.mark.usefixtures("folder")
-def test_the_pool_survives_a_crash_and_dies_with_its_host():
-    with subprocess.Popen(
-        [sys.executable, "-c", CRASH_IN_THE_POOL],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-        start_new_session=True,
-    ) as host:
-        try:
-            assert host.stdout.readline().startswith("BrokenProcessPool")
-            assert host.stdout.readline() == "42\n"
-            host.kill()
-            # The pool's processes share this pipe, so it closes when all have exited.
-            assert host.communicate(timeout=TIMEOUT) == ("", None)
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(host.pid, signal.SIGKILL)
 
 
 @pytest.mark.timeout(300)
@@ -177,7 +140,7 @@ def server(folder):
     ):
         yield process, f"http://127.0.0.1:{listener.getsockname()[1]}"
         with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)  # with the workers of its pool
+            os.killpg(process.pid, signal.SIGKILL)
 
 
 def upload(page, tenant, files):

@@ -1,17 +1,15 @@
 """A Django project that does without the app keeps working, and can add the app.
 
 `own_glue/` has the files that "From Celery, in Django" of 0.8.0 asked for: a migration
-for the store, a module for the host, and sagas. Users have copied them, so never edit them.
+for the store, a module for the host, a process pool, and sagas. Users have copied them, so never edit them.
 """
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 import pytest
 
-from .checkouts import ROOT
 from .django_shop import IMAGES, Reader, supplier_server, wait_for
 
 GLUE = Path(__file__).with_name("own_glue")
@@ -63,7 +61,6 @@ def reader(tmp_path, postgres, supplier):
         reader.save({file.relative_to(GLUE).with_suffix(""): file.read_text()})
     images = IMAGES.replace("resize", "make_thumbnail")
     reader.save({"django_fixtures.py": FIXTURES, "shop/images.py": images})
-    shutil.copy(ROOT / "docs/examples/web/batch/pool.py", tmp_path / "shop")
     reader.run("cluster-cli store sql > shop/migrations/clusterkit.sql")
     reader.run("python manage.py migrate")
     return reader

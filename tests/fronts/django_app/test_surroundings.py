@@ -197,7 +197,7 @@ def test_a_worker_dies_with_a_host_that_has_forked(new_project):
 
 
 def test_the_guard_outlasts_a_timeout_of_the_login_shell():
-    from clusterkit.django.worker_process import _GUARD_IN_SHELL
+    from clusterkit.processes.group import _GUARD_IN_SHELL
 
     def start(script):
         variables = os.environ | {"TMOUT": "1"}

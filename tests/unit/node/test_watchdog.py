@@ -229,7 +229,7 @@ async def test_busy_threads_are_named_and_yield_sooner_while_they_last(caplog):
 
     async with watched_node():
         with computing(4):
-            named = "thread=parser", f"at={__file__}", "GIL", "ProcessPoolExecutor"
+            named = "thread=parser", f"at={__file__}", "GIL", "in_process"
             await repeat_until_logged(caplog, serve, *named)
             with trio.fail_after(30):  # a stall of the machine restores the interval
                 while sys.getswitchinterval() >= 0.001:

@@ -8,7 +8,6 @@ from documents import Document
 from fake_model import model_client
 from fastapi import Body, Depends, FastAPI, Query
 from fastapi.responses import FileResponse
-from pool import pool
 
 from clusterkit import ActorRef, Config
 from clusterkit.aio import web
@@ -26,7 +25,6 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
             config=Config(max_entities=2500),  # bounds the memory in an outage, too
         )(app) as state:
             yield state
-    pool().shutdown()
 
 
 app = FastAPI(lifespan=lifespan, exception_handlers=web.ERRORS)

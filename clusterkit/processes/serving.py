@@ -1,0 +1,138 @@
+"""What a child of `in_process` runs: it answers one call after another."""
+
+from __future__ import annotations
+
+import io
+import os
+import pickle  # noqa: TID251 - only between a process and its own child
+import socket
+import sys
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+from typing import Any, Final, NamedTuple
+
+from clusterkit.errors import ConfigError
+from clusterkit.net.fork_safety import keep_from_children
+from clusterkit.processes.group import leave_signals_to_parent
+from clusterkit.processes.import_path import restore_import_path
+from clusterkit.processes.pickles import LENGTH, run_call
+
+SCRIPT: Final = "__mp_main__"
+"""The `__name__` of the parent's script in a child, as with `multiprocessing`."""
+
+_NO_GUARD: Final = (
+    "in_process has to import the main script, which would run your program again; start "
+    'the program under `if __name__ == "__main__":`, or move the function and the classes '
+    "of its arguments to another module"
+)
+_NO_FILE: Final = (
+    "in_process cannot import what was defined at a prompt or in a notebook; move the "
+    "function and the classes of its arguments to a module"
+)
+
+_importing: Final[set[str]] = set()
+
+
+class Program(NamedTuple):
+    """What a child has to know about its parent. It is the first pickle on the socket."""
+
+    argv: list[str]
+    script: str | None
+    package: str | None
+    has_django: bool
+
+    @classmethod
+    def current(cls) -> Program:
+        """Describe this process.
+
+        Raises:
+            ConfigError: This is a child, whose import of the script has led here.
+        """
+        if _importing:
+            raise ConfigError(_NO_GUARD)
+        main = sys.modules["__main__"]
+        sys.modules.setdefault(SCRIPT, main)  # for the classes of results
+        django = sys.modules.get("django.apps")
+        has_django = django is not None and django.apps.ready
+        return cls(
+            sys.argv,
+            # Python deletes `__file__` before it runs the functions of `atexit`.
+            getattr(main, "__file__", None) or getattr(main.__loader__, "path", None),
+            main.__package__,
+            has_django and "DJANGO_SETTINGS_MODULE" in os.environ,
+        )
+
+    def load(self, call: bytes) -> Any:
+        """Unpickle a call in the child."""
+        return _CallUnpickler(call, self).load()
+
+    def import_script(self) -> None:
+        """Import the parent's script in the child, unless that is done."""
+        if hasattr(sys.modules["__main__"], "__file__"):
+            return
+        if self.script is None or not Path(self.script).is_file():
+            raise ConfigError(_NO_FILE)
+        code = compile(Path(self.script).read_bytes(), self.script, "exec")
+        if "__main__" not in repr(code.co_consts):
+            raise ConfigError(_NO_GUARD)
+        before = sys.modules["__main__"]
+        module = sys.modules["__main__"] = sys.modules[SCRIPT] = ModuleType(SCRIPT)
+        module.__file__, module.__package__ = self.script, self.package
+        _importing.add(self.script)
+        try:
+            exec(code, vars(module))  # noqa: S102 - the parent runs the same code
+        except BaseException:
+            sys.modules["__main__"] = before  # so that the next call tries again
+            raise
+        finally:
+            _importing.clear()
+
+
+class _CallUnpickler(pickle.Unpickler):
+    """Imports the parent's script only for a call that needs it."""
+
+    def __init__(self, call: bytes, program: Program) -> None:
+        super().__init__(io.BytesIO(call))
+        self._program = program
+
+    def find_class(self, module: str, name: str, /) -> Any:
+        if module in {"__main__", SCRIPT}:
+            self._program.import_script()
+        return super().find_class(module, name)
+
+
+def serve() -> None:
+    """Answer calls on the socket that the command line names, until the parent closes it."""
+    leave_signals_to_parent()
+    restore_import_path()
+    parent = socket.socket(fileno=int(sys.argv[1]))
+    # Another process that kept the socket open would hide this one's death.
+    parent.set_inheritable(False)
+    keep_from_children(parent)
+    with parent, parent.makefile("rb") as incoming, suppress(EOFError, ConnectionError):
+        program: Program = pickle.loads(_read(incoming))  # noqa: S301 - from the parent
+        sys.argv = program.argv
+        if program.has_django:
+            import_module("django").setup()
+        while True:
+            _answer(parent, _read(incoming), program)
+
+
+def _answer(parent: socket.socket, call: bytes, program: Program) -> None:
+    if (
+        program.has_django
+    ):  # the database may have closed a connection since the last call
+        import_module("django.db").close_old_connections()
+    outcome = run_call(call, program.load)
+    parent.sendall(LENGTH.pack(len(outcome)) + outcome)
+    if program.has_django:
+        import_module("django.db").close_old_connections()
+
+
+def _read(incoming: io.BufferedReader) -> bytes:
+    header = incoming.read(LENGTH.size)
+    if len(header) < LENGTH.size:
+        raise EOFError
+    return incoming.read(*LENGTH.unpack(header))

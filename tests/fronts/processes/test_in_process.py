@@ -1,0 +1,213 @@
+"""`in_process` in this process, on each front and in a simulation."""
+
+import asyncio
+import os
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import trio
+
+from clusterkit import (
+    DurableEntity,
+    GenServer,
+    Rejected,
+    aio,
+    blocking,
+    call,
+    create_cluster,
+    in_process,
+    saga,
+    task,
+)
+from clusterkit.errors import ConfigError, RemoteFault
+from clusterkit.processes import children
+from clusterkit.testing import simulated
+from tests.fronts.aio.running import on_asyncio
+from tests.fronts.processes import work
+from tests.promises import Promise
+from tests.waiting import eventually
+
+FAILURES = {
+    "rejects": (Rejected, "no"),
+    "has a bug": (KeyError, "key"),
+    "exits": (ChildProcessError, r"SystemExit\(3\)"),
+    "raises what cannot arrive": (ChildProcessError, "TwoPartsError.*catch it"),
+    "returns a generator": (TypeError, "result.*return plain data"),
+    "returns what cannot arrive": (TypeError, "result.*return plain data"),
+}
+
+
+@pytest.fixture(autouse=True, scope="module")
+def two_cores():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(children, "usable_cores", lambda: 2)
+        children.CHILDREN.stop_idle()
+        children.CHILDREN.forget()
+        yield
+    children.CHILDREN.stop_idle()
+    children.CHILDREN.forget()
+
+
+async def check_outcomes(in_process):
+    mine = [1]
+    assert await in_process(work.append, mine, item=2) == [1, 2]
+    assert mine == [1]
+    large = os.urandom(3_000_000)
+    assert await in_process(bytes, large) == large
+    for how, (error, text) in FAILURES.items():
+        with pytest.raises(error, match=text):
+            await in_process(work.misbehave, how)
+    with pytest.raises(KeyError) as caught:
+        await in_process(work.misbehave, "has a bug")
+    assert "in misbehave" in str(caught.value.__cause__)
+    for wrong in [lambda: 1], [id, threading.Lock()]:
+        with pytest.raises(TypeError, match="top level of a module"):
+            await in_process(*wrong)
+    with pytest.raises(TypeError, match="plain `def`"):
+        await in_process(check_outcomes)
+
+
+async def test_outcomes_on_trio_and_the_child_stays():
+    model = await in_process(work.model)
+    await check_outcomes(in_process)
+    assert await in_process(work.model) == model != work.model()
+
+
+@on_asyncio
+async def test_outcomes_on_asyncio():
+    await check_outcomes(aio.in_process)
+    assert await aio.in_process(os.getpid) != os.getpid()
+
+
+@simulated(seeds=[0])
+async def test_a_simulation_has_the_same_outcomes_in_place(sim):
+    await check_outcomes(in_process)
+    await aio.run(check_outcomes, aio.in_process)
+    assert await in_process(os.getpid) == os.getpid()
+    assert await aio.run(aio.in_process, os.getpid) == os.getpid()
+
+
+def test_threads_and_loops_share_the_cores():
+    ways = [
+        lambda: blocking.in_process(os.getpid),
+        lambda: trio.run(in_process, os.getpid),
+        lambda: asyncio.run(aio.in_process(os.getpid)),
+    ]
+    with ThreadPoolExecutor(9) as threads:
+        pids = set(threads.map(lambda way: way(), ways * 20))
+    assert len(pids) <= 2
+    assert os.getpid() not in pids
+
+
+def test_the_function_of_another_front_names_the_right_one():
+    async def block():
+        blocking.in_process(os.getpid)
+
+    for run in trio.run, lambda main: asyncio.run(main()):
+        with pytest.raises(ConfigError, match="await in_process"):
+            run(block)
+    with pytest.raises(ConfigError, match=r"use clusterkit\.in_process"):
+        trio.run(aio.in_process, os.getpid)
+    with pytest.raises(ConfigError, match=r"use aio\.in_process"):
+        asyncio.run(in_process(os.getpid))
+
+
+@Promise("child-fails-alone")
+async def test_a_death_fails_only_its_own_call(tmp_path):
+    file = tmp_path / "pids"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(in_process, work.until_deleted, file)
+        await eventually(file.exists)
+        with pytest.raises(ChildProcessError, match="status 9"):
+            await in_process(os._exit, 9)
+        file.unlink()
+
+    idle = await in_process(os.getpid)
+    os.kill(idle, signal.SIGKILL)
+    await eventually(lambda: not work.is_running(idle))
+    assert await in_process(os.getpid) != idle
+
+
+@Promise("cancel-kills-child")
+async def test_the_end_of_a_node_kills_a_busy_child(tmp_path):
+    class Solver(GenServer):
+        @call(time_limit=0.01)
+        async def briefly(self):
+            await in_process(work.hold_the_gil, tmp_path / "early")
+
+        @call
+        async def add(self):
+            return await in_process(sum, [1, 2])
+
+        @task
+        async def solve(self, run):
+            await in_process(work.hold_the_gil, file)
+
+        @call
+        async def begin(self):
+            await self.solve.start()
+
+    file, actors = tmp_path / "pids", {"solver": Solver}
+    async with create_cluster("a", port=0, cookie="test", actors=actors) as node:
+        with pytest.raises(RemoteFault, match="time_limit"):
+            await node.call("solver", "briefly")
+        await node.call("solver", "begin")
+        await eventually(file.exists)
+        assert await node.call("solver", "add", timeout=60) == 3
+    await eventually(lambda: not any(map(work.is_running, work.announced(file))))
+
+
+@Promise("cancel-kills-child")
+@on_asyncio
+async def test_cancelled_calls_free_their_cores(tmp_path):
+    files = [tmp_path / str(n) for n in range(4)]
+    calls = [asyncio.create_task(aio.in_process(work.hold_the_gil, f)) for f in files]
+    last = asyncio.create_task(aio.in_process(abs, -1))
+    while not (files[0].exists() and files[1].exists()):
+        await asyncio.sleep(0.005)
+    for each in calls:
+        each.cancel()
+    assert await last == 1
+    pids = [pid for file in files for pid in work.announced(file)]
+    assert len(pids) == 4
+    while any(map(work.is_running, pids)):
+        await asyncio.sleep(0.005)
+
+
+@on_asyncio
+async def test_handlers_on_asyncio(tmp_path):
+    class Solver(aio.GenServer):
+        @call(time_limit=0.01)
+        async def briefly(self):
+            await aio.in_process(work.hold_the_gil, tmp_path / "pids")
+
+        @call
+        async def add(self):
+            return await aio.in_process(sum, [1, 2])
+
+    options = {"port": 0, "cookie": "test"}
+    async with aio.create_cluster("a", actors={"solver": Solver}, **options) as node:
+        with pytest.raises(RemoteFault, match="time_limit"):
+            await node.call("solver", "briefly")
+        assert await node.call("solver", "add", timeout=60) == 3
+
+
+@pytest.mark.usefixtures("own_names")
+async def test_a_step_is_retried_after_the_death_of_its_child(tmp_path):
+    tries = [(os._exit, 1), (abs, -42)]
+
+    class Parser(DurableEntity[None], kind="parser"):
+        @saga(public=True)
+        async def parse(self, run) -> int:
+            return await run.step("parse", self.compute)
+
+        async def compute(self) -> int:
+            return await in_process(*tries.pop(0))
+
+    options = {"port": 0, "cookie": "test", "store": tmp_path / "db"}
+    async with create_cluster("a", entities=[Parser], **options) as node:
+        parser = node.entity(Parser, "one").within(60)
+        await parser.post(Parser.parse)
+        assert await parser.result(Parser.parse) == 42

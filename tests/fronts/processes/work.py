@@ -1,0 +1,78 @@
+"""Functions for children, and an actor for `cluster-cli run`."""
+
+import os
+import subprocess
+import sys
+import time
+from functools import cache
+from pathlib import Path
+
+from clusterkit import GenServer, Rejected, in_process
+
+
+class TwoPartsError(Exception):
+    """Pickles, but cannot be unpickled."""
+
+    def __init__(self, first, second):
+        super().__init__(f"{first} {second}")
+
+
+def misbehave(how):
+    if how == "returns a generator":
+        return (n for n in range(3))
+    if how == "returns what cannot arrive":
+        return TwoPartsError(1, 2)
+    raise {
+        "rejects": Rejected("no"),
+        "has a bug": KeyError("key"),
+        "exits": SystemExit(3),
+        "raises what cannot arrive": TwoPartsError(1, 2),
+    }[how]
+
+
+def append(items, *, item):
+    items.append(item)
+    return items
+
+
+@cache
+def model():
+    return os.urandom(8)
+
+
+def announce(file, *pids):
+    Path(f"{file}.new").write_text(" ".join(map(str, pids)))
+    Path(f"{file}.new").rename(file)
+
+
+def announced(file):
+    return [int(pid) for pid in file.read_text().split()] if file.exists() else []
+
+
+def until_deleted(file):
+    announce(file, os.getpid())
+    while Path(file).exists():
+        time.sleep(0.005)
+    return "finished"
+
+
+def hold_the_gil(file):
+    """Start a program, and never return from C code."""
+    program = subprocess.Popen([sys.executable, "-ISc", "import time; time.sleep(600)"])
+    announce(file, os.getpid(), program.pid)
+    sum(range(10**18))
+
+
+def is_running(pid):
+    words = ["ps", "-o", "stat=", "-p", str(pid)]
+    found = subprocess.run(words, capture_output=True, text=True, check=False)
+    return found.stdout.strip()[:1] not in {"", "Z"}
+
+
+class Busy(GenServer):
+    async def init(self):
+        self.send_after(0, "begin")
+
+    async def handle_info(self, message):
+        function = globals()[os.environ["WORK"]]
+        Path("result").write_text(await in_process(function, "pids"))
