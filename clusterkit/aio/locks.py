@@ -25,6 +25,7 @@ from clusterkit.aio.lock_owner import LockOwner
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import NodeDown
+from clusterkit.locks.jobs.actor_job import mailbox_method
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import coroutine_probe
 from clusterkit.locks.lease import lease_of
@@ -127,7 +128,8 @@ async def start_job(
                     return await result
                 return result
 
-    start = partial(bridge.node.once, name, on_loop(callbacks.loop, guarded), **options)
+    work = on_loop(callbacks.loop, guarded) if mailbox_method(task) is None else task
+    start = partial(bridge.node.once, name, work, **options)
     job = await bridge.execute(RunSync(start), undo=cancel_job)
     return AioJob(bridge, lambda _: job)
 

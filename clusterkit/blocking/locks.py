@@ -19,6 +19,7 @@ from clusterkit.blocking.facades import in_thread
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, cancel_job
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import ConfigError, NodeDown
+from clusterkit.locks.jobs.actor_job import mailbox_method
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import thread_probe
 from clusterkit.locks.lock import OpenBlocks
@@ -148,7 +149,8 @@ def start_job(
 ) -> BlockingJob:
     """Take part in a job; see `BlockingNode.once`."""
     check_task(task)
-    if iscoroutinefunction(task):
+    needs_thread = mailbox_method(task) is None  # else its actor runs it
+    if needs_thread and iscoroutinefunction(task):
         raise ConfigError(_NOT_PLAIN)
 
     @wraps(task, updated=())  # so `on_instance_end` finds its actor
@@ -168,6 +170,7 @@ def start_job(
 
     bridge = Bridge(bridge.thread)  # the job stays with this process
     limiter = trio.CapacityLimiter(1)  # hooks share only 40 threads
-    start = partial(bridge.node.once, name, in_thread(checked, limiter), **options)
+    work: Any = in_thread(checked, limiter) if needs_thread else task
+    start = partial(bridge.node.once, name, work, **options)
     job = bridge.execute(RunSync(start), undo=cancel_job)
     return BlockingJob(bridge, lambda _: job)

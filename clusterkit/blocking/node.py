@@ -111,6 +111,8 @@ class BlockingNode(
         `JobRun.check` raises `LockLost` where an async task would be cancelled. The thread
         holds the job's lock until the task returns, even after its `time_limit`. `sys.exit`
         ends only the current attempt, and the exit status 0 counts as a success.
+
+        An actor's marked method runs from its mailbox instead, and must not block.
         """
         start = partial(by_need.locks.start_job, self._bridge, name, task)
         schedule = {"every": every, "zone": zone}

@@ -129,9 +129,18 @@ class Coordination:
         After missed due times it runs only once, for the latest of them; see
         `JobRun.missed`. A shutdown gives a run most of `drain_timeout`, and then cancels
         it. If you change the schedule, the new schedule applies from this call on. An
-        offline node begins no runs. If the task is an actor's method, the job keeps running
-        after that instance has ended, until another call of `once` with the same name
-        replaces it.
+        offline node begins no runs.
+
+        **An actor's method** that is marked `@call` or `@cast` runs from the actor's mailbox,
+        so it may change the actor. If it raises, the attempt fails and the actor goes on. The
+        wait in the mailbox counts towards `time_limit`. While a handler or `init` of that actor
+        awaits `Job.wait`, the method runs at once. The node begins no runs while the actor is
+        paused, or after the instance has ended, as when an entity has moved or gone idle.
+
+        An unmarked method, one with `concurrent=True`, and any method of a durable entity run
+        concurrently with the handlers, and keep running after the instance has ended. Once the
+        instance has ended, another call of `once` with the same name replaces either kind of
+        job. So call `once` in `init`.
 
         **Failures.** If the node of a run crashes, another node begins the run again after up
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again
@@ -179,6 +188,7 @@ class Coordination:
             ConfigError: The node has no store, has this job already, or an argument is
                 invalid.
             NodeDown: The node shuts down.
+            TypeError: The task needs the mailbox of an actor that does not run here.
 
         Guarantees:
             A run whose success was saved is never repeated, unless the store's clock

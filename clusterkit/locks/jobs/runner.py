@@ -8,6 +8,7 @@ runner that has been replaced can no longer save its outcome.
 from __future__ import annotations
 
 import logging
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC
 from functools import partial
@@ -19,8 +20,10 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.grant import JobRun, job_futures
+from clusterkit.cluster.services.actor_methods import is_held_up_by_caller
 from clusterkit.errors import ClusterError, JobFailed, LockLost, Stale, StoreError
 from clusterkit.frozen import frozen
+from clusterkit.locks.jobs.actor_job import ActorJob
 from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.locks.jobs.rows import HANDOVERS, ONCE, REPEATED, Handovers, JobRow
 from clusterkit.locks.jobs.time_limit import RunWatchdog
@@ -99,6 +102,7 @@ class JobRunner:
         self._clock = clock
         self._mutex = Lock(locks, lock)
         self._work = work
+        self._in_actor = work if isinstance(work, ActorJob) else None
         self._options = options
         self._is_online = is_online
         self._schedule = schedule = options.schedule
@@ -126,6 +130,18 @@ class JobRunner:
     def is_stuck(self) -> bool:
         """Whether a run on this node waits for too long."""
         return self._watchdog is not None and self._watchdog.is_stuck
+
+    def waits_for_caller(self) -> bool:
+        """Return whether a run cannot end before the calling code does."""
+        if self._in_actor is not None and self.is_working:
+            return is_held_up_by_caller(self._in_actor.actor)
+        return self.task is trio.lowlevel.current_task()
+
+    def _obstacle(self) -> str:
+        """Return why this node leaves the runs to others for now; "" if it does not."""
+        if not self._is_online():
+            return "this node is offline"
+        return self._in_actor.obstacle() if self._in_actor else ""
 
     async def run(self) -> None:
         """Take part in the job until it is over or stopped."""
@@ -170,13 +186,14 @@ class JobRunner:
         while self._seen is None or self._outcomes == before:
             if self.over.is_set():
                 raise JobFailed(f"{self.lock} no longer runs here: {self.stopped}")
-            await self._changed.park()
+            with self._in_actor.awaited() if self._in_actor else nullcontext():
+                await self._changed.park()
         if self._seen.error:
             raise JobFailed(f"{self.lock} was given up: {self._seen.error}")
 
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until this node begins a run; see `ClockUser`."""
-        if self.over.is_set() or not (self._lease or self._is_online()):
+        if self.over.is_set() or (not self._lease and self._obstacle()):
             return inf
         if self._sleeps_until is None:
             return 0.0
@@ -212,12 +229,12 @@ class JobRunner:
             with self._sleep:
                 await trio.sleep(min(seconds, LONGEST_SLEEP))
             self._sleeps_until = None
-        elif self._is_online():
+        elif not (obstacle := self._obstacle()):
             await self._attempt_under_lock()
         else:
             late = min(-seconds, trio.current_time() - self._created)
             if late > LONGEST_SLEEP and not (progress.is_open and progress.attempt):
-                self._log_delay("offline", "this node is offline; no other has begun")
+                self._log_delay("offline", f"{obstacle}; no other has begun")
             await trio.sleep(AFTER_ERROR)
 
     def _seconds_until_due(self, progress: JobProgress, now: int) -> float:
@@ -229,7 +246,7 @@ class JobRunner:
             if self._seconds_until_due(progress, now) > 0:
                 return
             handovers = await self._handovers(progress)
-            if self._is_online() and not self.stopped:
+            if not (self._obstacle() or self.stopped):
                 self._lease = lease_of(grant)
                 try:
                     await self._attempt(progress, handovers, now, self._lease)
