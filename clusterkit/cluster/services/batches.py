@@ -49,8 +49,9 @@ class BatchSubscription(ChannelSubscription):
         return max(len(self._queue) - self._taken, 0)
 
     async def _handle(self, handler: Any, message: ChannelMessage) -> None:
-        # A kept message may still be put in front of a message with a stamp.
-        items = takewhile(lambda item: item[1] is None, islice(self._queue, MAX_BATCH))
+        # A kept message may still be put in front of a message that has a stamp, or waits for it.
+        queued = islice(self._queue, 0 if self.gathering else MAX_BATCH)
+        items = takewhile(lambda item: item[1] is None, queued)
         more, current = [item[0] for item in items], [message]
 
         def batch() -> Iterator[ChannelMessage]:  # in the handler's thread

@@ -4,6 +4,10 @@ A kept message is an announcement, and gossip may bring it before earlier messag
 sender. So a handler that has already joined gets the kept message directly from the sender,
 after those earlier messages. The handler gets the announced copy only if the sender does not
 answer.
+
+An ordinary message may also come before an older kept one, as when its sender still knows a
+join from before the node's restart. So a subscription asks each sender for its kept messages
+before it handles that sender's first ordinary one.
 """
 
 from __future__ import annotations
@@ -16,6 +20,7 @@ import trio
 
 from clusterkit.cluster.reserved_names import CHANNELS
 from clusterkit.cluster.services.kept_epochs import KeptEpochs
+from clusterkit.cluster.services.subscriptions import GATHER_TIME
 from clusterkit.core.channel_pattern import ANY, is_pattern, matches
 from clusterkit.errors import ClusterError
 from clusterkit.wire.values.stream_values import encode_value
@@ -72,6 +77,8 @@ class KeptMessages:
         self._kept: dict[tuple[str, str], tuple[list[int], bytes]] = {}
         # Announced messages whose direct copy is on its way, perhaps behind others.
         self._awaited: set[tuple[str, str]] = set()
+        # The subscriptions for which a sender is about to be asked, by sender and pattern.
+        self._asking: dict[tuple[str, str], list[ChannelSubscription]] = {}
         self._epochs = KeptEpochs(runtime.name, announcements, masters)
         # The messages that were not delivered because their epoch was rejected.
         self._overruled: dict[tuple[str, str], None] = {}
@@ -127,6 +134,27 @@ class KeptMessages:
             else:
                 stamp, _ = self._kept[node, channel]
                 self._runtime.spawn(self._fetch, node, channel, stamp, 0)
+
+    def gather(self, subscription: ChannelSubscription, node: str) -> None:
+        """Let a sender's ordinary message, if it is the first, wait for its kept ones."""
+        if node == self._runtime.name or not subscription.note_sender(node):
+            return
+        subscription.gathering.setdefault(node, trio.Event())
+        key = node, subscription.pattern
+        if key not in self._asking:
+            self._runtime.spawn(self._ask, *key)
+        self._asking.setdefault(key, []).append(subscription)
+
+    async def _ask(self, node: str, pattern: str) -> None:
+        runtime, subscriptions = self._runtime, self._asking.pop((node, pattern))
+        # After an error, gossip brings the kept messages.
+        with trio.move_on_after(GATHER_TIME), suppress(ClusterError):
+            await runtime.call(node, CHANNELS, "repeat", (pattern,), {}, inf)
+            # The answer has overtaken the messages in this node's mailbox.
+            await runtime.call(runtime.name, CHANNELS, "flush", (), {}, inf)
+        for subscription in subscriptions:
+            if (gathered := subscription.gathering.pop(node, None)) is not None:
+                gathered.set()
 
     def deliver_announced(
         self, node: str, channel: str, to: Iterable[ChannelSubscription] = ()

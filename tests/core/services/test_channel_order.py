@@ -7,7 +7,7 @@ import trio
 
 from clusterkit import GenServer, call, cast, create_client
 from clusterkit.config import Config
-from clusterkit.testing import simulate
+from clusterkit.testing import simulate, simulated
 from clusterkit.wire.messages import JOINS, UNCHOKE
 from tests.promises import Promise
 from tests.sim.rings import form, until
@@ -226,3 +226,66 @@ def test_a_shutdown_handles_the_queue_or_logs_it(caplog, is_client, seconds, han
     simulate(main)
     assert values == list(range(handled))
     assert ("dropped=5" in caplog.text) == ("dropped" in caplog.text) == (not handled)
+
+
+class Screen(GenServer):
+    def __init__(self, how, trail):
+        self.how, self.trail = how, trail
+
+    async def init(self):
+        channels = self.node.channels
+        if self.how == "subscribe":
+            channels.subscribe("price.*", self.changed, kept=True)
+        else:
+            function = self.heard if self.how == "method" else lambda m: self.heard(m)
+            channels.join("price.*", function, kept=True)
+
+    @cast
+    def changed(self, number: int):
+        self.trail.append(number)
+
+    @cast
+    def heard(self, message):
+        self.trail.append(message.value)
+
+
+@Promise("channel-kept-comes-first")
+@pytest.mark.parametrize("how", ["subscribe", "method", "function"])
+@simulated(seeds=[0, 1])
+async def test_a_kept_message_precedes_newer_ones_after_a_restart(sim, how):
+    hub = await sim.start("hub")
+    sim.delay("hub", "web", 0.02)
+    await hub.channels.send("price.tea", 0, keep=True)
+    await hub.channels.send("price.rice", 1, keep=True)
+
+    async def send():
+        for number in range(2, 10_000):
+            await hub.channels.send("price.tea", number)
+            await trio.sleep(0.005)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(send)
+        web = await sim.start("web", seeds=[hub.address])
+        for _ in range(2):
+            join(web, "price.tea")
+            await web.start("screen", Screen, how, trail := [])
+            await until(lambda: len(trail) > 100)
+            assert trail[:2] == [0, 1]
+            assert trail == sorted(set(trail))
+            web = await sim.restart("web")
+        nursery.cancel_scope.cancel()
+
+
+@Promise("channel-kept-comes-first")
+@simulated(seeds=[0])
+async def test_a_message_waits_only_briefly_for_a_sender_that_does_not_answer(sim):
+    hub = await sim.start("hub")
+    web = await sim.start("web", seeds=[hub.address])
+    values = join(web, "price", kept=True)
+    await trio.sleep(5)
+    sim.delay("hub", "web", 0.5)
+    await hub.channels.send("price", 1)
+    await trio.sleep(0.5 + 0.39)
+    assert values == []
+    await trio.sleep(0.02)
+    assert values == [1]

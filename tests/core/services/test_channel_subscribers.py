@@ -11,6 +11,7 @@ import trio
 
 from clusterkit import Entity, GenServer, aio, call, cast
 from clusterkit.cluster.services.subscriptions import ChannelSubscription
+from clusterkit.config import Config
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.testing import simulated
 from tests.promises import Promise
@@ -70,6 +71,15 @@ class Viewer(GenServer):
     @cast
     def pair(self, value: tuple[int, Line]):
         self.seen.append(value)
+
+    @cast
+    async def picture(self, data: bytes):
+        self.seen.append(data[0])
+        await self.sleep(self.pause)
+
+    @call
+    def progress(self):
+        return len(self.seen)
 
     @cast
     def crash(self):
@@ -137,6 +147,39 @@ async def test_a_slow_subscriber_gets_a_burst_and_holds_up_no_other(sim, kind):
     assert (slow, node.channels.statistics().waiting > 0) == ([], True)
     await trio.sleep(11)
     assert slow == quick == [*range(10)]
+
+
+@Promise("subscriber-memory-bounded")
+@both
+@pytest.mark.parametrize("policy", ["wait", "raise"])
+@once
+async def test_large_messages_wait_in_the_queue_and_leave_room_for_calls(
+    sim, kind, policy
+):
+    class Archive(kind):
+        mailbox, mailbox_policy = 1000, policy
+
+    node = await sim.start("a", config=Config(mailbox_bytes=100_000))
+    archive = await node.start("archive", Archive, seen := [], "picture", pause=0.1)
+    await send(node, [bytes([number]) * 10_000 for number in range(50)])
+    await trio.sleep(0.05)
+    assert node.channels.statistics().waiting >= 42
+    assert await archive.call(Viewer.progress) <= 7
+    await until(lambda: len(seen) == 50, 10)
+    assert seen == [*range(50)]
+
+
+@pytest.mark.parametrize("size", [1, 60_000])
+@once
+async def test_a_mailbox_that_drops_the_oldest_gets_the_latest_at_once(sim, size):
+    class Screen(Viewer):
+        mailbox, mailbox_policy = 2, "drop_oldest"
+
+    node = await sim.start("a", config=Config(mailbox_bytes=100_000))
+    await node.start("screen", Screen, seen := [], "picture", pause=1)
+    await send(node, [bytes([number]) * size for number in range(50)])
+    await until(lambda: 49 in seen, 5)
+    assert len(seen) <= 3
 
 
 @once

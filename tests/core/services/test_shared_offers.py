@@ -1,0 +1,111 @@
+"""A node has one offer for each service, which its actors may share but not replace."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from clusterkit import Entity, GenServer, aio, call, cast
+from clusterkit.errors import ConfigError, RemoteFault
+from clusterkit.testing import simulated
+from tests.promises import Promise
+from tests.waiting import until
+
+once = simulated(seeds=[0])
+
+
+async def done(result):
+    return await result if hasattr(result, "__await__") else result
+
+
+class Provider(GenServer):
+    def __init__(self, infos, verb="advertise"):
+        self.infos, self.verb = infos, verb
+
+    async def init(self):
+        await self.offer()
+
+    @call
+    async def offer(self):
+        await done(getattr(self.node.services, self.verb)("db", self.infos.pop(0)))
+
+    @cast
+    def crash(self):
+        raise ValueError("no")
+
+
+class AioProvider(Provider, aio.GenServer):
+    pass
+
+
+both = pytest.mark.parametrize("kind", [Provider, AioProvider])
+
+
+def infos(node):
+    return [service.info for service in node.services.all("db")]
+
+
+@Promise("service-offer-not-replaced")
+@both
+@once
+async def test_a_second_init_with_another_info_is_refused(sim, kind):
+    node = await sim.start("a")
+    await node.start("first", kind, [1])
+    with pytest.raises(ConfigError, match=r"'first' offers the service.*update"):
+        await node.start("second", kind, [2])
+    assert infos(node) == [1]
+
+
+@once
+async def test_an_offer_counts_while_its_hooks_are_pending(sim):
+    async def connect(_):
+        await trio.sleep_forever()
+
+    node = await sim.start("a")
+    node.services.setup("db", connect)
+    await node.start("first", Provider, [1])
+    with pytest.raises(ConfigError, match="offers the service"):
+        await node.start("second", Provider, [2])
+
+
+@once
+async def test_a_second_entity_is_refused(sim, own_names):
+    class Shard(Entity, kind="shard"):
+        async def init(self):
+            self.node.services.advertise("db", self.key)
+
+        @call
+        def touch(self): ...
+
+    node = await sim.start("a", entities=[Shard])
+    await node.entity(Shard, "x").call(Shard.touch)
+    with pytest.raises(RemoteFault, match="offers the service"):
+        await node.entity(Shard, "y").call(Shard.touch)
+    assert infos(node) == ["x"]
+
+
+@both
+@once
+async def test_actors_share_an_offer_with_an_equal_info(sim, kind):
+    node = await sim.start("a")
+    await node.start("first", kind, [{"host": "x", "port": 1}])
+    await node.start("second", kind, [{"port": 1, "host": "x"}])
+    assert infos(node) == [{"host": "x", "port": 1}]
+
+
+@both
+@once
+async def test_a_restart_a_handler_and_a_successor_may_change_the_info(sim, kind):
+    node = await sim.start("a")
+    first = await node.start("first", kind, [1, 2, 5])
+    await first.cast(Provider.crash)
+    await until(lambda: infos(node) == [2])
+    await node.start("second", kind, [3], "update")
+    assert infos(node) == [3]
+    third = await node.start("third", kind, [3, 6])
+    await first.call(Provider.offer)
+    await third.call(Provider.offer)
+    assert infos(node) == [6]
+    await node.stop("third")
+    await node.start("fourth", kind, [7])
+    assert infos(node) == [7]
