@@ -103,7 +103,8 @@ def _idle_times(runtimes: Iterable[Runtime]) -> dict[Activation, float]:
             _entity_of(r) for one in every for r in one.runs if r.is_waiting
         ):
             update_usage(entity, now)
-            idle_in[entity] = entity.used_at + entity.kind.idle - now
+            if not entity.stays_for_timer():
+                idle_in[entity] = entity.used_at + entity.kind.idle - now
     return idle_in
 
 

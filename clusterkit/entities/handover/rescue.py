@@ -3,6 +3,7 @@
 Such a state is saved as it was last encoded. If there is no store, or the store fails, the
 state goes to the next host of its key instead. From the start of this, the entity keeps no
 further change: its handler would answer for a change that the next host never sees.
+The key's one-off timers follow the state, without the changes of that handler.
 
 A host that only leaves the ring passes on the queued messages, too, or they would run on a
 second copy of the entity. A shutdown returns them to their senders.
@@ -18,6 +19,7 @@ import trio
 from clusterkit.entities.handover.batches import RETRY, BatchItem, Unanswered
 from clusterkit.entities.handover.protocol import OK, WAIT, Transfer
 from clusterkit.entities.handover.rebalancer import POLL_INTERVAL
+from clusterkit.entities.handover.timers_under_way import TimersUnderWay
 from clusterkit.entities.handover.transfer import report_undelivered, take_casts
 from clusterkit.entities.stateful_activation import StatefulActivation
 from clusterkit.errors import Moved, Stale, StoreError
@@ -81,6 +83,8 @@ async def _rescue(activation: StatefulActivation) -> bool:
     except Stale:
         return False
     if is_saved:
+        if activation.carries_timers:
+            await _give(activation, (), None)
         await _pass_on_messages(activation)
         return True
     is_taken = host.directory.can_take_over(activation.destination())
@@ -135,22 +139,28 @@ async def _pass_on_messages(activation: Activation) -> None:
 async def _give(
     activation: Activation, values: tuple[bytes, ...], save: LastSave | None
 ) -> bool:
-    """Send a state and the oldest casts to the next host; return whether it takes them."""
+    """Send a state, the timers and the oldest casts; return whether the next host takes them."""
     unsaved = None if save is None else save.for_transfer()
-    size = sum(map(len, values)) + len((save and save.data) or b"")
+    state_size = sum(map(len, values)) + len((save and save.data) or b"")
     while activation.is_foreign() and (node := activation.destination()):
+        timers = TimersUnderWay(activation)
+        size = state_size + timers.size
         is_ending = activation.runtime.ending is not None
         items, casts = ([], []) if is_ending else take_casts(activation, node, size)
-        transfer = Transfer(activation.name, [*values], casts, unsaved)
+        transfer = Transfer(activation.name, [*values], casts, unsaved, timers.packed)
         is_answered = trio.Event()
         give = BatchItem([*transfer], is_answered.set, size + sum(map(len, casts)))
         activation.host.batches.send(node, "give", give)
         try:
             await is_answered.wait()
         finally:
-            if give.answer not in _TRY_AGAIN and give.answer != OK:
+            timers.settle(node, give.answer)
+            is_final = not (
+                give.answer in _TRY_AGAIN or timers.are_too_large(give.answer)
+            )
+            if is_final and give.answer != OK:
                 report_undelivered(activation, node, items)
-        if give.answer not in _TRY_AGAIN:
+        if is_final:
             return bool(give.answer == OK)
         activation.mailbox.put_back(items)
         await trio.sleep(RETRY)

@@ -1,0 +1,385 @@
+"""`KeyTimers`: the one-off timers of an entity, which go wherever its state goes.
+
+A timer *belongs to the key*, unless `init` has set it or it follows from such a timer: the next
+`init` sets those again. When an instance ends in a move or a crash, the timers of its key are
+*carried*. They wait here or in a `give`, until the next instance has run its `init`. A timer that
+this instance gets from them is *inherited*, and so is each timer that follows from it.
+
+`Entity.send_after` states the rules.
+"""
+
+from __future__ import annotations
+
+import logging
+import weakref
+from itertools import count
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast as typed
+
+from clusterkit.actors.server import concurrent_caller
+from clusterkit.actors.tasks.methods import is_beside_turns
+from clusterkit.errors import EncodeError, MessageTooLarge
+from clusterkit.runtime.process.loop import INFO
+from clusterkit.runtime.process.mailbox import Fired, Heard
+from clusterkit.runtime.process.timers import MessageTimer
+from clusterkit.wire.messages import KIND
+from clusterkit.wire.validation import Undecodable
+from clusterkit.wire.values.members import for_method
+from clusterkit.wire.values.stream_values import decode_value, encode_value
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from clusterkit.entities.activation import Activation
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.process.timers import Timers
+    from clusterkit.wire.messages import Record
+
+logger = logging.getLogger("clusterkit.entities")
+
+CHAIN: Final = 5
+"""How many timers in a row delay the idle stop. A loop of timers must not do so for ever."""
+
+SETTLE_INTERVAL: Final = 1.0
+"""Seconds after which the changes of handlers that have ended are forgotten."""
+
+_numbers: Final = count()
+
+
+class Carried(NamedTuple):
+    """A timer between two instances, with its message both as a value and encoded."""
+
+    due: float
+    message: Any
+    data: bytes
+    chain: int
+
+
+class KeyTimer(MessageTimer):
+    """A one-off timer of an entity.
+
+    Attributes:
+        message: Its payload, until it is handled or cancelled.
+        number: Orders the timers that are due at the same time.
+        owner: Lists the timer, until it is handled or cancelled.
+        bucket: Its place in that list.
+        chain: How many timers in a row may still delay the idle stop, this one included.
+            None if the timer does not belong to the key.
+        is_inherited: Whether it comes or follows from a timer of an earlier instance.
+        cancel_function: A weak reference to what `send_after` has returned.
+    """
+
+    __slots__ = (
+        "bucket",
+        "cancel_function",
+        "chain",
+        "is_inherited",
+        "message",
+        "number",
+        "owner",
+    )
+
+    def __init__(
+        self, timers: Timers, due: float, message: Any, process: Process
+    ) -> None:
+        super().__init__(timers, due, message, process)
+        self.message = message
+        self.number = next(_numbers)
+        self.owner: KeyTimers | None = None
+        self.bucket = _bucket_of(message)
+        self.chain: int | None = None
+        self.is_inherited = False
+        self.cancel_function: Callable[[], object] | None = None
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the program has kept the function that cancels the timer."""
+        return self.cancel_function is not None and self.cancel_function() is not None
+
+    def cancel(self) -> None:
+        """Cancel the timer, also if its message already waits in the mailbox."""
+        super().cancel()
+        self.release()
+
+    def release(self) -> None:
+        """Let go of the message, since the timer is handled or cancelled."""
+        if self.owner is not None:
+            self.owner.remove(self)
+        self.owner = self.message = None
+
+
+class _Changes(NamedTuple):
+    """The timers that the handler of a message has set, and those that it has cancelled."""
+
+    record: Record
+    added: list[KeyTimer]
+    cancelled: list[tuple[KeyTimer, Any]]  # each with its message
+
+
+class KeyTimers:
+    """The one-off timers of one key on one host.
+
+    Attributes:
+        carried: The timers that wait for the next instance, here or on another host.
+        changes: What to undo if a handler crashes, by the id of its message.
+    """
+
+    __slots__ = (
+        "_activation",
+        "_buckets",
+        "_inherited",
+        "_is_up_to_init",
+        "carried",
+        "changes",
+    )
+
+    def __init__(self, activation: Activation) -> None:
+        self._activation = activation
+        # The timers that are not handled yet, by the hashes of their messages.
+        self._buckets: dict[int | None, dict[KeyTimer, None]] = {}
+        self._inherited = 0  # how many of them are inherited
+        self._is_up_to_init = False  # whether this instance's `init` has set one
+        self.carried: list[Carried] = []
+        self.changes: dict[int, _Changes] = {}
+
+    def __repr__(self) -> str:
+        return f"<KeyTimers of {self._activation.name} carried={len(self.carried)}>"
+
+    # The timers of the instance that runs.
+
+    def send_after(self, seconds: object, message: Any) -> Callable[[], None]:
+        """Set a timer, and decide whether it belongs to the key."""
+        activation, record = self._activation, self._running_record()
+        timers = activation.runtime.timers
+        timer = typed(
+            "KeyTimer", timers.send_after(activation, seconds, message, KeyTimer)
+        )
+        if activation.is_in_init:
+            self._is_up_to_init = True
+        elif activation.crash is not None or activation.kind.is_pool:
+            pass  # no state keeps this change
+        elif type(record) is Fired and isinstance(cause := record.timer, KeyTimer):
+            timer.is_inherited = cause.is_inherited
+            timer.chain = cause.chain and cause.chain - 1
+        else:
+            is_used = is_use(record) if record else is_beside_turns()
+            timer.chain = CHAIN if is_used else 0
+            self._replace_inherited(message)
+        self._add(timer)
+        if changes := self._running_changes():
+            changes.added.append(timer)
+        cancel = timer.cancel
+        timer.cancel_function = weakref.ref(cancel)
+        return cancel
+
+    def cancel(self, message: object) -> None:
+        """Cancel the timers with an equal message."""
+        self.carried = [c for c in self.carried if not _are_equal(c.message, message)]
+        for timer in [*self._named(message)]:
+            self._cancel(timer)
+
+    def delays_idle_stop(self) -> bool:
+        """Return whether the entity has to stay for a timer, even if it is unused."""
+        return any(timer.chain for timer in self._all())
+
+    def remove(self, timer: KeyTimer) -> None:
+        """Forget a timer that is handled or cancelled."""
+        bucket = self._buckets[timer.bucket]
+        del bucket[timer]
+        if not bucket:
+            del self._buckets[timer.bucket]
+        self._inherited -= timer.is_inherited
+
+    def _add(self, timer: KeyTimer) -> None:
+        timer.owner = self
+        self._buckets.setdefault(timer.bucket, {})[timer] = None
+        self._inherited += timer.is_inherited
+
+    def _set(self, due: float, message: Any, chain: int, *, is_inherited: bool) -> None:
+        timers = self._activation.runtime.timers
+        timer = KeyTimer(timers, due, message, self._activation)
+        timer.chain, timer.is_inherited = chain, is_inherited
+        timers.add(timer)
+        self._add(timer)
+
+    def _all(self) -> Iterator[KeyTimer]:
+        return (timer for bucket in self._buckets.values() for timer in bucket)
+
+    def _named(self, message: object) -> Iterator[KeyTimer]:
+        bucket = self._buckets.get(_bucket_of(message), ())
+        return (timer for timer in bucket if _are_equal(timer.message, message))
+
+    def _replace_inherited(self, message: object) -> None:
+        """Cancel an inherited timer that a new instance, which knows nothing of it, sets again."""
+        if self._inherited:
+            equal = (timer for timer in self._named(message) if timer.is_inherited)
+            if old := next(equal, None):
+                self._cancel(old)
+
+    # Changes that a crash undoes.
+
+    def undo(self, record: Record | None) -> None:
+        """Undo what a message's handler and the current one have set and cancelled."""
+        current = self._activation.current
+        for one in (record, current and current[0]):
+            if changes := self.changes.get(id(one)):
+                added = set(changes.added)
+                for timer in added:
+                    timer.cancel()
+                for timer, message in changes.cancelled:
+                    if timer.chain is not None and timer not in added:
+                        due, is_inherited = timer.due, timer.is_inherited
+                        self._set(due, message, timer.chain, is_inherited=is_inherited)
+                changes.cancelled.clear()
+
+    def _cancel(self, timer: KeyTimer) -> None:
+        may_return = not (timer.is_held or self._is_being_handled(timer))
+        if may_return and (changes := self._running_changes()):
+            changes.cancelled.append((timer, timer.message))
+        timer.cancel()
+
+    def _running_record(self) -> Record | None:
+        """Return the message whose handler calls this; None for a task and for `init`."""
+        if is_beside_turns():
+            return None
+        if (caller := concurrent_caller.get()) is not None:
+            return caller._record  # noqa: SLF001
+        current = self._activation.current
+        return current[0] if current else None
+
+    def _running_changes(self) -> _Changes | None:
+        """Return the changes of the handler that calls this, if a crash would keep the state."""
+        activation, record = self._activation, self._running_record()
+        if record is None or not activation.kind.has_state:
+            return None
+        if id(record) not in self.changes:
+            if not self.changes:
+                activation.runtime.timers.call_after(SETTLE_INTERVAL, self._settle)
+            elif not activation.running_concurrently:
+                self.changes.clear()
+            self.changes[id(record)] = _Changes(record, [], [])
+        return self.changes[id(record)]
+
+    def _settle(self) -> None:
+        """Forget the changes of the handlers that have ended, and so their arguments."""
+        at_work = set(map(id, self._activation.at_work()))
+        self.changes = {key: one for key, one in self.changes.items() if key in at_work}
+        if self.changes:
+            self._activation.runtime.timers.call_after(SETTLE_INTERVAL, self._settle)
+
+    def _is_being_handled(self, timer: KeyTimer) -> bool:
+        current = self._activation.current
+        record = current and current[0]
+        return type(record) is Fired and record.timer is timer
+
+    # From one instance to the next.
+
+    def end_run(self, reason: str) -> None:
+        """Carry the timers of an instance that ends, if its state goes on."""
+        activation = self._activation
+        is_void = reason == "stale" or activation.has_failed_to_save()
+        is_edited = reason == "shutdown" and activation.runtime.ending is None
+        if reason == "normal":
+            self.carried = []
+        elif is_void or is_edited or reason == "idle":
+            self._report(len(self._collect()), f"the entity has stopped ({reason})")
+        elif activation.crash is None or activation.kind.has_state:
+            self.carry()
+        self._collect()  # the others end with the value
+        self._is_up_to_init = False
+
+    def carry(self) -> None:
+        """End the timers of this instance, and keep those of the key for the next one."""
+        codec = self._activation.runtime.kernel.codec
+        for timer, message, chain in self._collect():
+            if timer.is_held:
+                self._report(1, "its cancel function cannot move; use cancel_timer")
+                continue
+            try:
+                data = encode_value(codec, message)
+            except (EncodeError, MessageTooLarge) as error:
+                self._report(1, str(error))
+            else:
+                self._keep(timer.due, data, chain)
+
+    def _collect(self) -> list[tuple[KeyTimer, Any, int]]:
+        """Cancel the waiting timers; return those of the key, with message and `chain`."""
+        found = []
+        for timer in sorted(self._all(), key=attrgetter("due", "number")):
+            if not self._is_being_handled(timer):
+                if timer.chain is not None:
+                    found.append((timer, timer.message, timer.chain))
+                timer.cancel()
+        return found
+
+    def _keep(self, due: float, data: bytes, chain: int) -> None:
+        cls = self._activation.kind.cls
+        message = decode_value(self._activation.runtime.kernel.codec, data)
+        if isinstance(message, Undecodable):
+            self._report(1, f"its message cannot be read: {message.reason}")
+        else:
+            message = for_method(cls.handle_info, message, cls)
+            self.carried.append(Carried(due, message, data, chain))
+
+    def resume(self) -> None:
+        """Give the carried timers to the instance that runs, unless it has set them itself."""
+        carried, replacing = self.take(), set[KeyTimer]()
+        for due, message, _, chain in carried:
+            own = (t for t in self._named(message) if not t.is_inherited)
+            if timer := next((t for t in own if t not in replacing), None):
+                replacing.add(timer)
+                timer.chain = max(chain, timer.chain or 0)
+            elif self._is_up_to_init:  # perhaps for the same purpose
+                self._report(1, "init sets timers, so it must set this one, too")
+            else:
+                self._set(due, message, chain, is_inherited=True)
+
+    def take(self) -> list[Carried]:
+        """Remove and return the carried timers."""
+        carried, self.carried = self.carried, []
+        return carried
+
+    def drop(self, why: str) -> None:
+        """Report that the carried timers will not fire."""
+        self._report(len(self.take()), why)
+
+    def abandon(self) -> None:
+        """Report all timers of the key, since its host ends."""
+        self._report(len(self._collect()) + len(self.take()), "its host has shut down")
+
+    def unpack(self, packed: list[Any]) -> None:
+        """Take in the timers of a `give`."""
+        now = self._activation.runtime.now()
+        for seconds, data, chain, *_ in packed:
+            self._keep(now + seconds, data, chain)
+
+    def _report(self, n: int, why: str) -> None:
+        report_dropped(self._activation, n, why)
+
+
+def report_dropped(activation: Activation, n: int, why: str) -> None:
+    """Log that timers of a key will not fire, if there are any."""
+    if n:
+        fields = {"entity": activation.name, "n": n, "reason": why}
+        activation.runtime.throttled_log.log(
+            logger, logging.WARNING, "timer_dropped", [activation.kind.name], fields
+        )
+
+
+def is_use(record: Record) -> bool:
+    """Return whether a message keeps an entity from being idle."""
+    return record[KIND] != INFO and type(record) is not Heard
+
+
+def _bucket_of(message: object) -> int | None:
+    try:
+        return hash(message)
+    except TypeError:
+        return None
+
+
+def _are_equal(one: object, other: object) -> bool:
+    try:
+        return one is other or bool(one == other)
+    except (TypeError, ValueError, RuntimeError):  # an array has no truth value
+        return False
