@@ -24,6 +24,7 @@ try:
         Node as Node,
         entity as entity,
         idempotent as idempotent,
+        pool as pool,
     )
     from clusterkit.aio.web.event_stream import EventStream as EventStream
     from clusterkit.aio.web.statuses import ERRORS as ERRORS

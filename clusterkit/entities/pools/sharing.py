@@ -21,6 +21,7 @@ from clusterkit.errors import ClusterError, Moved
 
 if TYPE_CHECKING:
     from clusterkit.entities.pools.pool import Pool
+    from clusterkit.errors import CallError
 
 PATIENCE: Final = 0.002
 """Seconds for which calls wait before their host asks the others, and between two requests."""
@@ -102,7 +103,7 @@ class Sharing:
             with trio.move_on_after(ROUND) as self._round:
                 await self._ask_others()
                 if (error := pool.start_error()) is not None:
-                    pool.refuse_calls(error)
+                    self._answer_oldest(ALL, error)
                 elif pool.mailbox.queue:
                     await trio.sleep_forever()
             pool.make_room()  # drops the calls that were given up
@@ -125,17 +126,19 @@ class Sharing:
         with suppress(ClusterError):  # a host that does not answer takes no calls
             while pool.mailbox.queue:
                 args = pool.kind.name, not pool.has_running_worker()
-                request = ENTITIES, "vacancy", args, {}
-                if not (count := await pool.runtime.call(node, *request, 2 * ROUND)):
+                count = await pool.runtime.call(
+                    node, ENTITIES, "vacancy", args, {}, 2 * ROUND
+                )
+                if not count:
                     return
-                self._redirect(node, count)
+                self._answer_oldest(count, Moved(node))
                 await trio.sleep(PATIENCE)  # those calls are on their way
             self._round.cancel()
 
-    def _redirect(self, node: str, count: int) -> None:
+    def _answer_oldest(self, count: int, error: CallError) -> None:
         for _ in range(count):
             if (item := self._pool.next_call()) is None:
                 return
             record, origin, *_ = item
-            self._pool.runtime.inbound_calls.fail(origin, record, Moved(node))
+            self._pool.runtime.inbound_calls.fail(origin, record, error)
             origin.wake()

@@ -96,7 +96,7 @@ class WorkerActivation(PinnedActivation):
         self.mailbox.put(item)
         return True
 
-    def complete(  # type: ignore[override]  # `Loop` assigns a function
+    def complete(
         self,
         handler: Handler | None,
         record: list[Any],

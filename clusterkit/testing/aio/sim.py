@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.entity import Entity
     from clusterkit.actors.ref import ActorRef
+    from clusterkit.actors.worker import Worker
     from clusterkit.aio.node import AioNode
     from clusterkit.node.node import ClusterNode
     from clusterkit.testing.network import MemoryNetwork
@@ -28,6 +29,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 K = TypeVar("K", bound="Entity")
+W = TypeVar("W", bound="Worker")
 
 
 def _direct(
@@ -124,6 +126,10 @@ class AioSimulation:
     ) -> ActorRef[K]:
         """Return a reference to an entity; see `ClusterSimulation.entity`."""
         return await self._on_trio(partial(self._sim.entity, cls, key, **options))
+
+    async def pool(self, cls: Callable[[], W], /, **options: Any) -> ActorRef[W]:
+        """Return a reference to a pool; see `ClusterSimulation.pool`."""
+        return await self._on_trio(partial(self._sim.pool, cls, **options))
 
     async def _on_trio(self, function: Callable[[], Awaitable[R]]) -> R:
         """Run a function in a trio task. A cancellation reaches it, and waits for its end."""

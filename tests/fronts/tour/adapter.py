@@ -15,7 +15,8 @@ from tests.fronts.tour import api
 
 # fmt: off
 NOT_AWAITED = {
-    "ref", "entity", "proxy", "events", "stream", "lock", "semaphore", "table", "find_all",
+    "ref", "entity", "pool", "proxy", "events", "stream", "lock", "semaphore", "table",
+    "find_all",
     "within", "idempotent", "subscribe", "to_send", "end", "fail", "next_nowait",
     "values", "items", "Store.keys", "Table.keys", "Ref.cast_nowait",
 }

@@ -1,6 +1,6 @@
 """Plain entities, and their reminders."""
 
-from clusterkit import Entity, StatefulEntity, call
+from clusterkit import Entity, StatefulEntity, Worker, call
 from tests.fronts.tour.fronts import until
 from tests.fronts.tour.recorder import hook
 from tests.fronts.tour.visit import Needs
@@ -98,3 +98,15 @@ async def typed_state(node, peer):
     await peer.shutdown()
     for key in "abcd":
         assert await node.entity(Room, key).call(Room.enter) == [key, "ann"]
+
+
+class Doubler(Worker, kind="doubler", per_host=2):
+    @call
+    def double(self, n):
+        return 2 * n, self.key in {"1", "2"}
+
+
+@Needs(entities=[Doubler])
+async def pools(senders):
+    for sender in senders:
+        assert [*await sender.pool(Doubler).call(Doubler.double, 4)] == [8, True]

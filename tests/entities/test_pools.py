@@ -1,0 +1,415 @@
+"""Pools of workers: who gets a call, and what crashes, restarts and overload do to it."""
+
+from __future__ import annotations
+
+import asyncio  # noqa: TID251 - workers of both kinds
+from collections import Counter
+from functools import partial
+from typing import ClassVar
+
+import pytest
+import trio
+
+import clusterkit
+from clusterkit import ActorRef, Worker, aio, call, cast, feed, later
+from clusterkit.errors import ClusterError, ConfigError, NodeDown, RemoteFault
+from clusterkit.testing import simulated
+from tests.promises import Promise
+
+pytestmark = pytest.mark.usefixtures("own_names")
+once = simulated(seeds=[0])
+
+
+@pytest.fixture(params=["trio", "asyncio"])
+def router(request):
+    """Return a class with two workers for each host. They cannot start on `broken` hosts."""
+    on_trio = request.param == "trio"
+    sleep = trio.sleep if on_trio else asyncio.sleep
+
+    class Router(Worker if on_trio else aio.Worker, kind="router", per_host=2):
+        runs: ClassVar = Counter()
+        starts: ClassVar = []
+        ends: ClassVar = []
+        broken: ClassVar = set()
+        slow: ClassVar = set()
+
+        async def init(self):
+            self.is_busy = False
+            self.starts.append(f"{self.node.name}/{self.key}")
+            if self.node.name in self.broken:
+                raise ConnectionError("no map")
+            if self.node.name in self.slow:
+                await sleep(20)
+
+        def terminate(self, reason):
+            self.ends.append(f"{self.node.name}/{self.key}")
+
+        @call
+        async def route(self, job, seconds=0):
+            self.runs[job] += 1
+            assert not self.is_busy
+            if job == "bad":
+                raise ZeroDivisionError
+            self.is_busy = True
+            await sleep(seconds)
+            self.is_busy = False
+            return self.node.name
+
+        @call
+        def retire(self):
+            self.exit()
+
+        @call
+        def address(self) -> ActorRef:
+            return self.ref
+
+    return Router
+
+
+async def cluster(sim, cls, hosts="ab"):
+    """Start these hosts beside a node without workers; return that node's pool."""
+    web = await sim.start("web")
+    for name in hosts:
+        await sim.start(name, entities=[cls], seeds=[web.address])
+    await sim.converged()
+    await trio.sleep(1)
+    return web.pool(cls)
+
+
+async def outcomes(pool, cls, jobs, *, every=0):
+    """Call `route` with each of these arguments; return the answers, or the errors' classes."""
+    found = [None] * len(jobs)
+
+    async def ask(index, job):
+        await trio.sleep(index * every)
+        try:
+            found[index] = await pool.call(cls.route, *job)
+        except ClusterError as error:
+            found[index] = type(error).__name__
+
+    async with trio.open_nursery() as nursery:
+        for index, job in enumerate(jobs):
+            nursery.start_soon(ask, index, job)
+    return found
+
+
+@once
+async def test_workers_start_without_a_call_and_never_go_idle(sim, router):
+    pool = await cluster(sim, router)
+    assert sorted(router.starts) == ["a/1", "a/2", "b/1", "b/2"]
+    await trio.sleep(400)
+    assert router.ends == []
+    hosts = await outcomes(pool, router, [(n, 1) for n in range(4)])
+    assert sorted(hosts) == [*"aabb"]
+    await sim.stop("a")
+    assert sorted(router.ends) == ["a/1", "a/2"]
+
+
+@Promise("pool-finds-free-worker", "pool-call-runs-once")
+@once
+async def test_a_call_finds_the_only_free_worker(sim, router):
+    pool = await cluster(sim, router, "abc")
+    own = sim.nodes["a"].pool(router)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(outcomes, pool, router, [(f"slow {n}", 3) for n in range(5)])
+        await trio.sleep(0.2)
+        for n in range(12):
+            await own.within(0.1).call(router.route, n, 0.01)
+    await trio.sleep(1)
+    assert set(router.runs.values()) == {1}
+
+
+@Promise("pool-bad-request-fails-alone")
+@once
+async def test_bad_requests_fail_alone_and_pause_no_worker(sim, router):
+    pool = await cluster(sim, router, "a")
+    jobs = [("bad",) if n % 2 else (n, 0.01) for n in range(60)]
+    assert await outcomes(pool.within(1), router, jobs) == ["a", "RemoteFault"] * 30
+
+
+@once
+async def test_a_worker_returns_after_exit(sim, router):
+    pool = await cluster(sim, router, "a")
+    for _ in range(10):
+        await pool.within(0.1).call(router.retire)
+    await trio.sleep(0.1)
+    assert (len(router.starts), len(router.ends)) == (12, 10)
+
+
+@Promise("pool-survives-rolling-restart", "pool-call-runs-once")
+@once
+async def test_a_rolling_restart_fails_no_call(sim, router):
+    pool = await cluster(sim, router)
+
+    async def deploy():
+        for name in "ab":
+            await trio.sleep(1)
+            await sim.stop(name)
+            await sim.restart(name)
+            await sim.converged()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(deploy)
+        jobs = [(n, 0.3) for n in range(100)]
+        hosts = await outcomes(pool.within(30), router, jobs, every=0.05)
+    assert set(hosts) == {"a", "b"}
+    assert router.runs == Counter(range(100))
+
+
+@once
+async def test_a_last_host_answers_its_waiting_calls_before_it_ends(sim, router):
+    pool = await cluster(sim, router, "a")
+
+    async def stop():
+        await trio.sleep(0.1)
+        await sim.stop("a")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stop)
+        hosts = await outcomes(pool, router, [(n, 0.3) for n in range(10)])
+    assert hosts == ["a"] * 10
+    assert sorted(router.starts) == sorted(router.ends)
+
+
+@once
+async def test_an_actor_calls_the_pool_of_its_own_node_as_it_stops(sim, router):
+    answers = []
+
+    class Closer(clusterkit.GenServer):
+        async def terminate(self, reason):
+            answers.append(await self.node.pool(router).call(router.route, "last"))
+
+    await sim.start("a", entities=[router], actors={"closer": Closer})
+    await trio.sleep(1)
+    await sim.stop("a")
+    assert answers == ["a"]
+    assert sorted(router.starts) == sorted(router.ends)
+
+
+@once
+async def test_a_host_that_leaves_and_returns_runs_workers_again(sim, router):
+    pool = await cluster(sim, router)
+    await sim.nodes["a"].gossip.leave()
+    await sim.nodes["a"].gossip.meet(sim.nodes["web"].address)
+    await sim.converged()
+    await trio.sleep(1)
+    hosts = await outcomes(pool, router, [(n, 1) for n in range(4)])
+    assert sorted(hosts) == [*"aabb"]
+
+
+@Promise("pool-call-runs-once")
+@once
+async def test_a_crash_of_a_host_repeats_no_call(sim, router):
+    pool = await cluster(sim, router)
+
+    async def crash():
+        await trio.sleep(0.5)
+        await sim.crash("a")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(crash)
+        ends = await outcomes(pool.within(30), router, [(n, 1) for n in range(4)])
+    assert sorted(ends) == ["NodeDown", "NodeDown", "b", "b"]
+    assert await outcomes(pool, router, [(n,) for n in range(4, 10)]) == ["b"] * 6
+    assert router.runs == Counter(range(10))
+
+
+@Promise("pool-gives-backpressure")
+@once
+async def test_an_overloaded_pool_keeps_answering(sim, router):
+    pool = await cluster(sim, router, "a")
+    jobs = [(n, 0.1) for n in range(300)]  # three times the capacity, for five seconds
+    ends = Counter(await outcomes(pool.within(1), router, jobs, every=1 / 60))
+    assert ends.keys() == {"a", "CallTimeout"}
+    assert ends["a"] >= 100
+
+
+@Promise("pool-gives-backpressure")
+@pytest.mark.parametrize("sender", ["a", "web"])
+@once
+async def test_a_full_queue_refuses_calls_without_running_them(sim, router, sender):
+    router.mailbox = 4
+    await cluster(sim, router, "a")
+    pool = sim.nodes[sender].pool(router)
+    ends = await outcomes(pool, router, [(n, 0.5) for n in range(20)], every=0.01)
+    assert ends[:6] == ["a"] * 6
+    assert ends[10:] == ["MailboxFull"] * 10
+    assert len(router.runs) == ends.count("a")
+    assert await outcomes(pool, router, [(n, 0.5) for n in range(4)]) == ["a"] * 4
+
+
+@Promise("pool-names-init-error")
+@pytest.mark.parametrize("hosts", ["a", "abc"])
+@once
+async def test_the_caller_learns_why_no_worker_starts(sim, router, hosts):
+    router.broken.update(hosts)
+    pool = await cluster(sim, router, hosts)
+    for _ in range(3):
+        with pytest.raises(RemoteFault, match=r"ConnectionError.*no map"):
+            await pool.within(0.5).call(router.route, "early")
+    await trio.sleep(60)
+    assert 8 <= router.starts.count("a/1") <= 20
+    router.broken.remove("a")
+    await trio.sleep(10)
+    assert await outcomes(pool, router, [(n,) for n in range(6)]) == ["a"] * 6
+
+
+@Promise("pool-names-init-error")
+@pytest.mark.parametrize("trouble", ["broken", "slow"])
+@once
+async def test_a_host_without_a_running_worker_passes_its_calls_to_a_busy_one(
+    sim, router, trouble
+):
+    getattr(router, trouble).add("a")
+    pool = await cluster(sim, router)
+    async with trio.open_nursery() as nursery:
+        jobs = [(f"load {n}", 0.1) for n in range(100)]  # b is never free
+        nursery.start_soon(
+            partial(outcomes, every=0.045), sim.nodes["b"].pool(router), router, jobs
+        )
+        await trio.sleep(1)
+        assert (
+            await outcomes(pool.within(2), router, [(n,) for n in range(6)])
+            == ["b"] * 6
+        )
+
+
+@once
+async def test_a_worker_that_exits_in_init_fails_the_calls(sim):
+    class Quitter(Worker, kind="quitter", per_host=1):
+        def init(self):
+            self.exit()
+
+        @call
+        def work(self): ...
+
+    pool = await sim.pool(Quitter)
+    with pytest.raises(ClusterError, match=r"exit\(\) in init"):
+        await pool.call(Quitter.work)
+
+
+@once
+async def test_a_worker_ticks_between_its_calls(sim):
+    class Ticking(Worker, kind="ticking", per_host=1):
+        def init(self):
+            self.ticks = 0
+            self.run_every(1, self.tick)
+
+        async def tick(self):
+            self.ticks += 1
+            await trio.sleep(0.1)
+
+        @call
+        async def route(self, job):
+            await trio.sleep(0.1)
+            return self.ticks
+
+    pool = await sim.pool(Ticking)
+    ticks = await outcomes(pool.within(10), Ticking, [(n,) for n in range(40)])
+    assert set(ticks) >= {0, 1, 2, 3}
+
+
+@once
+async def test_a_stopping_worker_gives_its_promised_answer(sim):
+    class Deferring(Worker, kind="deferring", per_host=1):
+        @call
+        def route(self, job):
+            self.send_after(0.5, self.caller)
+            return later()
+
+        def handle_info(self, caller):
+            caller.reply("late")
+
+    pool = await cluster(sim, Deferring, "a")
+
+    async def stop():
+        await trio.sleep(0.1)
+        await sim.stop("a")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stop)
+        assert await outcomes(pool, Deferring, [(0,)]) == ["late"]
+
+
+@once
+async def test_the_reference_of_a_worker_is_its_pool(sim, router):
+    pool = await cluster(sim, router, "a")
+    assert await pool.call(router.address) == pool
+    assert await sim.nodes["web"].proxy(router, pool).route("by proxy") == "a"
+
+
+@once
+async def test_a_pool_without_a_host_names_the_remedy(sim, router):
+    node = await sim.start("web")
+    with pytest.raises(NodeDown, match="has its class in entities="):
+        await node.pool(router).call(router.route, 1)
+
+
+@once
+async def test_a_wrong_address_names_the_right_one(sim, router):
+    node = await sim.start("a", entities=[router])
+    for wrong in (
+        lambda: node.entity(router, 1),
+        lambda: node.ref(router, "router", key=1),
+        lambda: node.ref(router, "router"),
+    ):
+        with pytest.raises(ConfigError, match=r"write pool\(Router\)"):
+            wrong()
+    with pytest.raises(ConfigError, match=r"write pool\(Router\)"):
+        await sim.entity(router)
+    with pytest.raises(ConfigError, match=r"write entity\(cls, key\)"):
+        await sim.pool(clusterkit.Entity)
+    with pytest.raises(ConfigError, match="it is empty"):  # the key of an entity
+        await node.call("cart/", "add")
+
+
+def handler(self): ...
+
+
+@pytest.mark.parametrize(
+    ("members", "remedy"),
+    [
+        (lambda: {"handler": cast(handler)}, "mark it @call"),
+        (lambda: {"handler": call(concurrent=True)(trio.sleep)}, "raise per_host"),
+        (lambda: {"dump": handler}, "a saved state; use an entity"),
+        (lambda: {"handler": feed(handler)}, "a feed; use an entity"),
+        (lambda: {"handle_reminder": handler}, "reminders; use an entity"),
+        (lambda: {"idle": 5}, "an idle time; use an entity"),
+    ],
+    ids=["cast", "concurrent", "dump", "feed", "reminder", "idle"],
+)
+def test_the_class_statement_refuses_what_needs_a_key(members, remedy):
+    with pytest.raises(ConfigError, match=remedy):
+        type("Wrong", (Worker,), members())
+
+
+@pytest.mark.parametrize("count", [0, 1.5, True, "4"])
+def test_per_host_is_a_whole_number(count):
+    with pytest.raises(ConfigError, match="per_host of Wrong must be a whole number"):
+        type("Wrong", (Worker,), {}, per_host=count)
+
+
+@once
+async def test_the_names_of_pools_keep_a_program_s_own_meaning(sim):
+    class Sized:
+        def __init_subclass__(cls, per_host=None, index=None, **others):
+            super().__init_subclass__(**others)
+            cls.given = per_host, index
+
+    class Lamp(clusterkit.Entity, Sized, kind="lamp", per_host="many", index=3):
+        @call
+        def pool(self):
+            return [self.key, *self.given]
+
+    node = await sim.start("a", entities=[Lamp])
+    await sim.start("b", entities=[Lamp], seeds=[node.address])
+    await sim.converged()
+    for key in "*", "a/", "/":
+        assert await node.entity(Lamp, key).call(Lamp.pool) == [key, "many", 3]
+
+
+@pytest.mark.parametrize("keyword", ["index", "must_exist", "set_aside"])
+@pytest.mark.parametrize("base", [clusterkit.Entity, aio.Worker])
+def test_a_keyword_of_durable_entities_names_their_class(base, keyword):
+    with pytest.raises(ConfigError, match=f"{keyword} of Cart needs a DurableEntity"):
+        type("Cart", (base,), {}, kind="cart", **{keyword: ["user"]})
