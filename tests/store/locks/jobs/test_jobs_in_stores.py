@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import trio
 
+from clusterkit import GenServer, call
 from clusterkit.errors import JobFailed
 from clusterkit.locks.jobs.progress import JobProgress
 from tests.promises import Promise
@@ -71,3 +72,29 @@ async def test_two_shutdowns_use_up_neither_of_two_attempts(store_url):
     async with node_with(store_url) as node:
         await node.once("job", lambda r: attempts.append(r.attempt), attempts=2).wait()
     assert attempts == [1, 2, 3]
+
+
+@Promise("job-method-in-mailbox")
+async def test_a_marked_method_waits_for_the_running_handler(store_url, caplog):
+    class Ledger(GenServer):
+        cents = 0
+
+        @call
+        def pay(self, run):
+            self.cents += 1
+
+        @call
+        async def deposit(self, cents):
+            before = self.cents
+            jobs.append(self.node.once("interest", self.pay))
+            await until(lambda: "job_started" in caplog.text)
+            await trio.lowlevel.checkpoint()
+            self.cents = before + cents
+
+    caplog.set_level("INFO", "clusterkit.locks")
+    jobs, ledger = [], Ledger()
+    async with node_with(store_url) as node:
+        ref = await node.start("ledger", ledger)
+        await ref.call(Ledger.deposit, 100)
+        await jobs[0].wait()
+    assert ledger.cents == 101
