@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.turn import WAKE, current_turn
+from clusterkit.entities.timer_restarts import cancel_restart
 from clusterkit.errors import ConfigError, StoreDown
 from clusterkit.inspection.ending import stop
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
@@ -90,12 +91,13 @@ async def delete(request: InspectionRequest) -> dict[str, Any]:
 
 
 def _cancel_starts(request: InspectionRequest) -> None:
-    """Keep erased posts and tasks from starting the entity, whose `init` may write a row."""
+    """Keep timers, erased posts and tasks from starting the entity, whose `init` may write a row."""
     durables = request.host.durables if request.host else None
     if durables is not None and request.kind_name in durables.task_recoveries:
         durables.task_recoveries[request.kind_name].resumed(request.name)
     if (activation := request.activation) is None:
         return
+    cancel_restart(activation)
     mailbox = activation.mailbox
     for record, origin, *_ in list(mailbox.queue):
         if record[m.KIND] == m.CALL and record[m.EVENT] == WAKE:

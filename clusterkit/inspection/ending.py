@@ -25,7 +25,7 @@ CLEAN_UP: Final = 1.25
 
 
 async def end(request: InspectionRequest) -> dict[str, Any]:
-    """End the run of an entity. Its next message starts it again.
+    """End the run of an entity. A message or a timer starts it again.
 
     Returns:
         `node`; `ended`, which is False if it did not run; and `handler`, the one that was

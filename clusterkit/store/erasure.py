@@ -14,6 +14,7 @@ from clusterkit.store.schema import (
     LIMITS,
     NEXT,
     OUTCOMES,
+    TICKERS,
     exists,
     extra_range,
     may_write,
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 _EXTRA_REMINDERS: Final = "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high"
 
 _ALARMS: Final = "delete from ck_reminder where kind = :kind and key = :key"
+_TICKER: Final = "delete from ck_state where kind = :kind and key = :key"
 _INTENTS: Final = "delete from ck_intent where kind = :kind and key = :key"
 _OUTCOMES: Final = """
 delete from ck_task_outcome where kind = :kind and key = :key returning id"""
@@ -79,6 +81,7 @@ class Erasure:
         if entries := discard(kind, key, transaction):
             self.counts["entries"] = entries
         transaction.execute(_ALARMS, kind=kind + ALARMS, key=key)
+        transaction.execute(_TICKER, kind=TICKERS + kind, key=key)
         low, high = extra_range(key)
         extras = {"cron": kind + CRON, "next": kind + NEXT}
         transaction.execute(_EXTRA_REMINDERS, **extras, low=low, high=high)

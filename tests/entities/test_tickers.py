@@ -1,4 +1,4 @@
-"""An entity whose crash ends a timer restarts by itself, within its `intensity`."""
+"""An entity whose crash ends a timer restarts by itself, with pauses beyond its `intensity`."""
 
 from __future__ import annotations
 
@@ -144,17 +144,21 @@ async def test_a_due_timer_can_be_cancelled(sim, ticker):
     assert ticker.ticks == []
 
 
+@Promise("timer-survives-crash")
 @pytest.mark.parametrize("fault", ["bad_ticks", "bad_starts"])
 @once
-async def test_the_restarts_end_at_the_intensity(sim, ticker, fault):
+async def test_the_restarts_pause_for_up_to_ten_seconds(sim, ticker, fault):
     ticker.period, ticker.bad_ticks = 0, [1]
     setattr(ticker, fault, range(2 if fault == "bad_starts" else 1, 1000))
-    ref = await begin(sim, ticker)
+    await begin(sim, ticker)
+    await trio.sleep(30)
+    ticker.starts.clear()
+    ticker.bad_starts = ticker.bad_starts and range(1000)
     await trio.sleep(60)
-    assert len(ticker.starts) == 4
+    assert 6 <= len(ticker.starts) <= 12
     setattr(ticker, fault, ())
     ticker.period = 1
-    await ref.call(ticker.begin)
+    await trio.sleep(10)
     assert await ticks_in_ten_seconds(ticker) == 10
 
 

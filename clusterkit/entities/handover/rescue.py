@@ -147,7 +147,9 @@ async def _give(
         size = state_size + timers.size
         is_ending = activation.runtime.ending is not None
         items, casts = ([], []) if is_ending else take_casts(activation, node, size)
-        transfer = Transfer(activation.name, [*values], casts, unsaved, timers.packed)
+        transfer = Transfer(
+            activation.name, [*values], casts, unsaved, timers.packed, activation.age
+        )
         is_answered = trio.Event()
         give = BatchItem([*transfer], is_answered.set, size + sum(map(len, casts)))
         activation.host.batches.send(node, "give", give)

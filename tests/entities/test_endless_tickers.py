@@ -1,0 +1,186 @@
+"""An entity that ticks and never goes idle stops only for `exit` or a deletion."""
+
+from __future__ import annotations
+
+from math import inf
+from typing import ClassVar
+
+import pytest
+import trio
+
+import clusterkit
+from clusterkit import call, create_cluster
+from clusterkit.errors import Stale
+from clusterkit.testing import simulated
+from tests.durable.inspection.repairs import request
+from tests.promises import Promise
+from tests.sim.rings import until
+
+once = simulated(seeds=[0])
+
+
+@pytest.fixture
+def meter():
+    class Meter(clusterkit.StatefulEntity[int], kind="meter"):
+        idle, period = inf, 1
+        ticks: ClassVar = []
+        starts: ClassVar = []
+        saves = refuses = False
+
+        def init(self):
+            self.starts.append(self.key)
+            if self.period:
+                self.run_every(self.period, self.tick)
+            if self.refuses:
+                raise KeyError(self.key)
+
+        async def tick(self):
+            self.state += 1
+            self.ticks.append(self.state)
+            if self.saves:
+                await self.save()
+
+        @call
+        def begin(self): ...
+
+        @call
+        def finish(self):
+            self.exit()
+
+    return Meter
+
+
+async def begin(sim, meter):
+    a = await sim.start("a", entities=[meter], store="db")
+    await a.entity(meter, "m").call(meter.begin)
+    await trio.sleep(2.5)
+    return a
+
+
+async def ticks_after(meter, seconds):
+    """Return how often it ticks in four seconds, after some seconds."""
+    await trio.sleep(seconds)
+    meter.ticks.clear()
+    await trio.sleep(4)
+    return len(meter.ticks)
+
+
+@Promise("ticker-returns")
+@pytest.mark.parametrize("end", ["stop", "crash"])
+@pytest.mark.parametrize("has_outage", [False, True])
+@once
+async def test_it_ticks_after_a_restart_of_its_only_host(sim, meter, end, has_outage):
+    await begin(sim, meter)
+    await getattr(sim, end)("a")
+    await sim.restart("a")
+    if has_outage:
+        sim.store("db").down()
+        await trio.sleep(30)
+        sim.store("db").up()
+    assert await ticks_after(meter, 25) == 4
+
+
+@Promise("ticker-returns")
+@once
+async def test_another_host_starts_it_after_the_death_of_its_own(sim, meter):
+    a = await begin(sim, meter)
+    await sim.start("b", entities=[meter], store="db", seeds=[a.address])
+    assert await ticks_after(meter, 3) == 4
+    await sim.crash(a.owner("m", kind="meter").id)
+    assert await ticks_after(meter, 20) == 4
+
+
+@Promise("ticker-returns")
+async def test_a_real_store_keeps_only_the_live_tickers(store_url, meter):
+    meter.period = 0.01
+    options = {"port": 0, "cookie": "c" * 32, "entities": [meter], "store": store_url}
+    async with create_cluster("a", **options) as node:
+        for key in "exited", "erased", "live":
+            await node.entity(meter, key).call(meter.begin)
+    async with create_cluster("a", **options) as node:
+        await until(lambda: len(meter.starts) == 6)
+        await node.entity(meter, "exited").call(meter.finish)
+        await node.erase(meter, "erased")
+    meter.starts.clear()
+    meter.ticks.clear()
+    async with create_cluster("a", **options):
+        await until(lambda: len(meter.ticks) > 2)
+    assert meter.starts == ["live"]
+
+
+@Promise("timer-survives-crash")
+@once
+async def test_it_ticks_after_failed_saves(sim, meter):
+    meter.saves = True
+    await begin(sim, meter)
+    sim.store("db").down()
+    await trio.sleep(30)
+    sim.store("db").up()
+    assert await ticks_after(meter, 20) == 4
+
+
+@Promise("timer-survives-crash")
+@once
+async def test_it_ticks_after_an_operators_end_and_edit(sim, meter):
+    a = await begin(sim, meter)
+    await request(a, "end", "meter/m")
+    assert await ticks_after(meter, 0.5) == 4
+    await request(a, "write", "meter/m", data=b'{"version":1,"state":100}')
+    assert await ticks_after(meter, 0.5) == 4
+    assert meter.ticks[0] == 101
+
+
+@pytest.mark.parametrize("tries_again", [False, True])
+@once
+async def test_a_refused_edit_leaves_time_for_a_second_try(sim, meter, tries_again):
+    a = await begin(sim, meter)
+
+    async def edit():
+        revision = (await request(a, "read", "meter/m"))["revision"]
+        await trio.sleep(30)
+        given = {"state": b"100", "version": 1, "revision": revision}
+        await request(a, "edit_stored", "meter/m", **given)
+
+    with pytest.raises(Stale):
+        await edit()
+    if tries_again:
+        await edit()
+    assert await ticks_after(meter, 0.5 if tries_again else 300.5) == 4
+    assert (meter.ticks[0] == 101) == tries_again
+
+
+@Promise("ticker-returns")
+@pytest.mark.parametrize("end", ["exit", "erase", "exit_in_outage"])
+@once
+async def test_an_ended_ticker_stays_stopped(sim, meter, end):
+    a = await begin(sim, meter)
+    if end == "exit_in_outage":
+        sim.store("db").down()
+    if end == "erase":
+        await a.erase(meter, "m")
+    else:
+        await a.entity(meter, "m").call(meter.finish)
+    await trio.sleep(20)
+    sim.store("db").up()
+    await trio.sleep(20)
+    await sim.crash("a")
+    await sim.restart("a")
+    assert await ticks_after(meter, 20) == 0
+    assert meter.starts == ["m"]
+
+
+@pytest.mark.parametrize(
+    ("change", "value", "starts"),
+    [("idle", 60, 1), ("period", None, 2), ("refuses", True, 3)],
+)
+@once
+async def test_it_comes_to_rest_in_a_release_without_endless_ticks(
+    sim, meter, change, value, starts
+):
+    await begin(sim, meter)
+    setattr(meter, change, value)
+    for _ in range(2):
+        await sim.stop("a")
+        await sim.restart("a")
+        assert await ticks_after(meter, 30) == 0
+    assert len(meter.starts) == starts
