@@ -190,6 +190,8 @@ async def test_an_actor_calls_the_pool_of_its_own_node_as_it_stops(sim, router):
 async def test_a_host_that_leaves_and_returns_runs_workers_again(sim, router):
     pool = await cluster(sim, router)
     await sim.nodes["a"].gossip.leave()
+    assert sorted(router.ends) == ["a/1", "a/2"]
+    await sim.nodes["a"].gossip.join("ring")
     await sim.nodes["a"].gossip.meet(sim.nodes["web"].address)
     await sim.converged()
     await trio.sleep(1)
@@ -310,6 +312,32 @@ async def test_a_worker_ticks_between_its_calls(sim):
 
 
 @once
+async def test_the_timers_of_a_worker_end_with_its_instance(sim, caplog):
+    heard = []
+
+    class Waiting(Worker, kind="waiting", per_host=1):
+        @call
+        def route(self, job):
+            self.send_after(1, job)
+            return 1 // job
+
+        def handle_info(self, job):
+            heard.append(job)
+
+    pool = await sim.pool(Waiting)
+    assert await outcomes(pool, Waiting, [(1,), (0,), (2,)], every=0.1) == [
+        1,
+        "RemoteFault",
+        0,
+    ]
+    await trio.sleep(2)
+    await pool.call(Waiting.route, 3)
+    await sim.stop("waiting")
+    assert heard == [2]
+    assert "timer_dropped" not in caplog.text
+
+
+@once
 async def test_a_stopping_worker_gives_its_promised_answer(sim):
     class Deferring(Worker, kind="deferring", per_host=1):
         @call
@@ -381,6 +409,11 @@ def handler(self): ...
 def test_the_class_statement_refuses_what_needs_a_key(members, remedy):
     with pytest.raises(ConfigError, match=remedy):
         type("Wrong", (Worker,), members())
+
+
+def test_a_worker_has_no_keys_that_always_run():
+    with pytest.raises(ConfigError, match="keys in always=; use an entity"):
+        type("Wrong", (Worker,), {}, always=["main"])
 
 
 @pytest.mark.parametrize("count", [0, 1.5, True, "4"])
