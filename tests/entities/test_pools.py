@@ -216,6 +216,21 @@ async def test_a_crash_of_a_host_repeats_no_call(sim, router):
     assert router.runs == Counter(range(10))
 
 
+@once
+async def test_a_client_avoids_a_host_that_has_just_died(sim, router):
+    await cluster(sim, router)
+    options = {"cookie": "simulated", "platform": sim.platform("script")}
+    nodes = [sim.nodes["b"].address]
+    async with clusterkit.create_client("script", nodes=nodes, **options) as client:
+        pool = client.pool(router)
+        hosts = await outcomes(pool, router, [(n, 1) for n in range(4)])
+        assert sorted(hosts) == [*"aabb"]
+        await sim.crash("a")
+        await trio.sleep(0.05)
+        for n in range(6):
+            assert await pool.within(0.1).call(router.route, n) == "b"
+
+
 @Promise("pool-gives-backpressure")
 @once
 async def test_an_overloaded_pool_keeps_answering(sim, router):

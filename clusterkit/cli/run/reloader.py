@@ -20,7 +20,7 @@ import trio
 
 from clusterkit.cli.output.printer import OK
 from clusterkit.cli.run.settings import run_settings
-from clusterkit.cli.run.supervisor import Worker, WorkerSupervisor
+from clusterkit.cli.run.supervisor import WorkerSlot, WorkerSupervisor
 from clusterkit.cli.run.watcher import named_paths, require_watchfiles, watch
 from clusterkit.errors import ClusterError, ConfigError, StoreDown
 from clusterkit.settings.values import SOURCES
@@ -115,13 +115,13 @@ class Reloader(WorkerSupervisor):
         self._changed |= files
         self._woken.set()
 
-    def _cannot_start(self, worker: Worker, status: int | None) -> bool:
+    def _cannot_start(self, worker: WorkerSlot, status: int | None) -> bool:
         """Whether to wait for a change of a file. That cannot help if the store is down."""
         if status == ConfigError.exit_status and not worker.is_ready:
             return True
         return status != StoreDown.exit_status and super()._cannot_start(worker, status)
 
-    async def _kill_if_silent(self, worker: Worker) -> None:
+    async def _kill_if_silent(self, worker: WorkerSlot) -> None:
         """Do nothing, because the worker may be at a breakpoint."""
 
     def _end(self) -> None:

@@ -1,4 +1,4 @@
-"""`Pool`: the queue of the calls for one kind of workers on one host."""
+"""`PoolActivation`: the queue of the calls for one kind of workers on one host."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ async def keep_pool(host: EntityHost, kind: HostedKind) -> None:
     await host.discovery.complete.wait()  # `init` may need the node's actors
     while True:
         is_host = runtime.router.pool_host(kind.name) == runtime.name
-        if isinstance(pool := kind.activations.get(name), Pool):
+        if isinstance(pool := kind.activations.get(name), PoolActivation):
             pool.sharing.ask_again()
         elif is_host and runtime.ending is None:
             host.add(kind, name)
         await runtime.router.changed()
 
 
-class Pool(PinnedActivation):
+class PoolActivation(PinnedActivation):
     """Starts the workers, and hands the calls in its mailbox to those that wait.
 
     A busy worker takes its next call by itself, so the pool's task takes no part in that.

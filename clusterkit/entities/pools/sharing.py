@@ -20,7 +20,7 @@ from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.errors import ClusterError, Moved
 
 if TYPE_CHECKING:
-    from clusterkit.entities.pools.pool import Pool
+    from clusterkit.entities.pools.pool import PoolActivation
     from clusterkit.errors import CallError
 
 PATIENCE: Final = 0.002
@@ -41,7 +41,7 @@ class Sharing:
 
     __slots__ = ("_askers", "_is_asking", "_is_closed", "_pool", "_round")
 
-    def __init__(self, pool: Pool) -> None:
+    def __init__(self, pool: PoolActivation) -> None:
         self._pool = pool
         self._askers = trio.lowlevel.ParkingLot()
         self._round = trio.CancelScope()

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import HostedKind
-    from clusterkit.entities.pools.pool import Pool
+    from clusterkit.entities.pools.pool import PoolActivation
     from clusterkit.errors import CallError
     from clusterkit.runtime.middleware.hooks import Around
 
@@ -65,7 +65,7 @@ class WorkerActivation(PinnedActivation):
     def __init__(self, host: EntityHost, kind: HostedKind, name: str) -> None:
         super().__init__(host, kind, name)
         self.mailbox = _WorkerMailbox(self)
-        self.pool = typed("Pool", kind.activations[f"{kind.name}/"])
+        self.pool = typed("PoolActivation", kind.activations[f"{kind.name}/"])
         self.start_error: CallError | None = None
         self._pauses = RestartWindow(0, LONGEST_PAUSE, LONGEST_PAUSE)
         self._has_had_call = False
