@@ -36,6 +36,15 @@ class Cart(Entity, kind="cart"):
         await self.save()
         return f"{self.key}@{self.node.name}"
 
+    def handle_info(self, message):
+        self.items.add(message)
+
+    @call
+    def add_soon(self):
+        self.send_after(0, "salt")
+        self.cancel_timer("salt")
+        self.send_after(0, "rice")
+
     @call
     async def plan(self):
         await self.remind("cake", after=3600)
@@ -63,6 +72,13 @@ async def saves_and_moves(node, peer, client):
     await peer.shutdown()
     assert await cart.call(Cart.add) == ["jam", "tea"]
     assert await cart.call(Cart.keep) == f"{key}@foo"
+
+
+@Needs(entities=[Cart])
+async def sets_timers(node):
+    cart = node.entity(Cart, "ann")
+    await cart.call(Cart.add_soon)
+    await until(lambda: cart.call(Cart.add), ["rice"])
 
 
 @Needs(entities=[Cart])
