@@ -16,6 +16,7 @@ from itertools import count
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast as typed
 
+from clusterkit.actors.entity import Entity
 from clusterkit.actors.server import concurrent_caller
 from clusterkit.actors.tasks.methods import is_beside_turns
 from clusterkit.errors import EncodeError, MessageTooLarge
@@ -25,12 +26,14 @@ from clusterkit.runtime.process.timers import MessageTimer
 from clusterkit.wire.messages import KIND
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values.members import for_method
+from clusterkit.wire.values.registration import adopt_classes, annotations_in
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from clusterkit.entities.activation import Activation
+    from clusterkit.entities.kind import HostedKind
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.process.timers import Timers
     from clusterkit.wire.messages import Record
@@ -292,6 +295,7 @@ class KeyTimers:
         """End the timers of this instance, and keep those of the key for the next one."""
         codec = self._activation.runtime.kernel.codec
         for timer, message, chain in self._collect():
+            _adopt_classes_of(self._activation.kind)
             if timer.is_held:
                 self._report(1, "its cancel function cannot move; use cancel_timer")
                 continue
@@ -334,6 +338,14 @@ class KeyTimers:
             else:
                 self._set(due, message, chain, is_inherited=True)
 
+    def merge(self) -> None:
+        """Take in the values and the timers that have reached the entity while it runs."""
+        activation = self._activation
+        if activation.values and activation.kind.cls.merge is Entity.merge:
+            self.drop("the key had two values, and its class has no merge")
+        activation.merge_values()
+        self.resume()
+
     def take(self) -> list[Carried]:
         """Remove and return the carried timers."""
         carried, self.carried = self.carried, []
@@ -349,6 +361,7 @@ class KeyTimers:
 
     def unpack(self, packed: list[Any]) -> None:
         """Take in the timers of a `give`."""
+        _adopt_classes_of(self._activation.kind)
         now = self._activation.runtime.now()
         for seconds, data, chain, *_ in packed:
             self._keep(now + seconds, data, chain)
@@ -369,6 +382,14 @@ def report_dropped(activation: Activation, n: int, why: str) -> None:
 def is_use(record: Record) -> bool:
     """Return whether a message keeps an entity from being idle."""
     return record[KIND] != INFO and type(record) is not Heard
+
+
+def _adopt_classes_of(kind: HostedKind) -> None:
+    """Let the classes travel that the annotation of `handle_info` names, if their names are free."""
+    if not kind.has_timer_classes:
+        kind.has_timer_classes = True
+        owner = next(base for base in kind.cls.__mro__ if "handle_info" in vars(base))
+        adopt_classes(annotations_in(kind.cls.handle_info, owner))
 
 
 def _bucket_of(message: object) -> int | None:

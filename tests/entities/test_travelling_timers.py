@@ -279,6 +279,36 @@ async def test_a_message_arrives_as_the_annotation_says(sim):
 
 
 @once
+async def test_an_annotation_that_names_no_class_hinders_no_timer(sim):
+    class Vague(alarms()):
+        def handle_info(self, message: "OnlyForTheChecker"):  # noqa: F821
+            self.note(message)
+
+    ref, a = await on_a_host_that_can_leave(sim, Vague)
+    await ref.call(Vague.arm, 10, 1)
+    await a.shutdown()
+    await trio.sleep(20)
+    assert messages(Vague) == [1]
+
+
+@pytest.mark.parametrize("has_merge", [True, False])
+@once
+async def test_the_timers_of_a_second_copy_share_the_fate_of_its_value(sim, has_merge):
+    class Twin(alarms()):
+        if has_merge:
+
+            def merge(self, value):
+                self.state += value
+
+    nodes = [await sim.start(name, entities=[Twin]) for name in "ab"]
+    for number, node in enumerate(nodes):
+        await node.entity(Twin, "k").call(Twin.arm, 20, number)
+    await nodes[0].meet(nodes[1].address)
+    await trio.sleep(30)
+    assert len(set(messages(Twin))) == len(Twin.rung) == 1 + has_merge
+
+
+@once
 async def test_timers_that_exceed_a_message_do_not_cost_the_state(sim, caplog):
     class Large(alarms()):
         @call
