@@ -40,3 +40,11 @@ class Door(Entity, kind="door"):
 
 async def play(room: ActorRef[Room]) -> None:
     assert_type(await room.call(Room.get), Game)
+
+
+class Stats(StatefulEntity[int], kind="stats", always=["main"]):
+    def init(self) -> None:
+        self.run_every(1, self.tick)
+
+    def tick(self) -> None:
+        assert_type(self.state, int)
