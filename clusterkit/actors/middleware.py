@@ -117,8 +117,9 @@ class Middleware:
     those names.
 
     Before all that, the node to which the tool is connected sees `show`, `entity`,
-    `reminders drop`, `jobs run` and `jobs reset` as the event `call` of the actor
-    `command`. So a guard that refuses this event refuses them for every actor. To allow
+    `reminders drop`, `jobs run`, `jobs reset`, and `start`, `stop`, `restart`, `pause` and
+    `resume` as the event `call` of the actor `command`. No other node sees the last five as a
+    tool's request. A guard that refuses this event refuses them for every actor. To allow
     them, check whether `kwargs["event"]` begins with `inspect:`. `kwargs["target"]` is the
     name, with a slash after a kind. `/ui` skips this step; its requests have the `peer`
     `/ui` and the `role` `tool`.

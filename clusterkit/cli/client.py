@@ -149,11 +149,14 @@ class Client:
         if command.timed:
             values = {**values, "timeout": timeout}
             timeout += ANSWER_MARGIN
+        timeout += command.extra_time
         action = command.actions.get(values.get("action", "list"))
         only_reads = action.only_reads if action else not command.changes
         hedge = "" if only_reads else f"; {command.if_late}"
         try:
-            data = await self.call(command.name, values, timeout, only_reads=only_reads)
+            data = await self.call(
+                command.handler, values, timeout, only_reads=only_reads
+            )
         except CallTimeout as error:
             raise CallTimeout(f"{error}{hedge}") from error
         except (BadArguments, NoSuchHandler) as error:

@@ -27,6 +27,7 @@ _NAMES: Final = (
     WordKind.ENTITY_KIND,
     WordKind.RECEIVER,
     WordKind.TARGET,
+    WordKind.ACTOR,
     WordKind.LIMIT,
 )
 _HELP: Final = Option(flags=("-h", "--help"), name="help", help="Show the help.")

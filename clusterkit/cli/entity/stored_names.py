@@ -1,4 +1,4 @@
-"""The kinds, keys and limits for Tab. They are too many to keep, so each Tab asks."""
+"""Kinds, keys, limits and actors for Tab. They are too many to keep, so each Tab asks."""
 
 from __future__ import annotations
 
@@ -24,11 +24,13 @@ async def stored_names(
     *,
     of_limits: bool = False,
     query_of: str = "",
+    actors_to: str = "",
 ) -> list[str]:
     """Return the kinds that begin with `typed`, or after a slash the entities.
 
     With `of_limits`, return the limits that are in use instead. With `query_of`, return the
-    conditions by which `entity find` searches that kind.
+    conditions by which `entity find` searches that kind. With `actors_to`, return the actors
+    that this action would change.
 
     If more than `MOST` keys fit, the result includes `typed`, so that Tab does not add
     letters that only the first keys share. After any error the result is empty.
@@ -41,6 +43,10 @@ async def stored_names(
             query = {"prefix": typed, "limit": MOST, "timeout": timeout}
             page = await client.call("limits", query, timeout)
             names = [row["name"] for row in page["limits"]]
+        elif actors_to:
+            names = await client.call(
+                "actors", {"to": actors_to, "typed": typed}, timeout
+            )
         elif query_of:
             query = {**values, "action": "query_words", "name": query_of}
             names = await client.call("entity", query, timeout)

@@ -411,6 +411,7 @@ GROUPS: Final = {
     "Reading the ring": "ring find inspect get has weight weights",
     "Stored data": "entity posts tasks limits reminders jobs locks",
     "Nodes and actors": "members nodes entities actors tree watch why state links ping bench",
+    "Operating actors": "start stop restart pause resume services channels masters",
     "Setup": "demo config store cookie cookies reload completion",
 }
 """The headings of help and of the reference page, each with the names of its commands."""

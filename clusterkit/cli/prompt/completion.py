@@ -1,7 +1,8 @@
 """Tab completion: commands, their options, and names in the cluster.
 
 Completion runs in the prompt's thread. It reads an immutable snapshot that was made
-before. Only for stored kinds and keys does it wait for the node, and not for long.
+before. Only for stored names, and for the target of an action such as `stop`, does it wait for
+the node, and not for long.
 """
 
 from __future__ import annotations
@@ -166,6 +167,8 @@ def _argument_words(
         return
     if argument.kind is WordKind.EVENT:
         yield from _handlers(command.name, places[0], known)
+    elif argument.kind is WordKind.ACTOR:
+        yield from ((name, "") for name in known.stored(typed, actors_to=command.name))
     elif command.view is View.HELP and len(places) == 1:
         actions = COMMANDS.get(places[0], command).actions
         yield from ((word, action.help) for word, action in actions.items())

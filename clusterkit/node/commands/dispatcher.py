@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from functools import wraps
-from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Final, ParamSpec, TypeVar
 
 from clusterkit.actors.handlers import CallHandler
 from clusterkit.actors.metadata import received
@@ -16,6 +16,7 @@ from clusterkit.actors.middleware import Message
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import COMMAND, INSPECT
 from clusterkit.errors import CallTimeout, ClusterError, Rejected
+from clusterkit.node.commands.specs.actors import ON_ACTORS
 from clusterkit.node.commands.specs.listings import LISTINGS
 from clusterkit.node.commands.specs.table import COMMANDS
 from clusterkit.runtime.drop_counts import MAX_TEXT
@@ -34,6 +35,8 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 logger = logging.getLogger("clusterkit.cluster")
+
+_BY_HANDLER: Final = {row.handler: row for row in COMMANDS.values()}
 
 
 # Keep this class out of the modules that `import clusterkit` loads. If two error classes
@@ -60,7 +63,7 @@ class CommandRefused(Rejected):
 def command(
     function: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]],
 ) -> CallHandler[Any, P, R]:
-    """Make a method the handler of the command with its name.
+    """Make a method the handler of the command whose row names it.
 
     Commands run concurrently, so one that waits for a distant node delays no other.
     Each `ClusterError` or `ValueError` becomes a `CommandRefused`, and the actor keeps
@@ -69,11 +72,11 @@ def command(
 
     @wraps(function)
     async def answer(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        tool = self.tool()
+        tool, row = self.tool(), _BY_HANDLER[function.__name__]
         try:
-            COMMANDS[function.__name__].check(args, kwargs)
-            self.ask_guards_of_call(function.__name__, kwargs)
-            self.log_command(function.__name__, tool, kwargs)
+            row.check(args, kwargs)
+            self.ask_guards_of_call(row.name, kwargs)
+            self.log_command(row.name, tool, kwargs)
             value = await function(self, *args, **kwargs)
             self.check_answer(value, tool)
         except (ClusterError, ValueError) as error:
@@ -152,12 +155,12 @@ class CommandDispatcher(GenServer):
     def log_command(self, name: str, tool: Peer, values: Mapping[str, Any]) -> None:
         """Log a command that changes something, without its arguments.
 
-        For `call` and `cast`, the log line names the actor and the handler.
+        The log line names the actor, and for `call` and `cast` the handler.
         """
         only_lists = name in LISTINGS and values.get("action") in (None, "list", "show")
         if only_lists or name == "entity" or not COMMANDS[name].changes:
             return  # the owner of an entity logs its changes
-        has_target = "target" in values
+        has_target, has_event = "target" in values, "event" in values
         log(
             logger,
             logging.INFO,
@@ -165,15 +168,15 @@ class CommandDispatcher(GenServer):
             command=name,
             client=tool.name,
             target=text_of(values["target"], MAX_TEXT) if has_target else None,
-            handler=text_of(values["event"], MAX_TEXT) if has_target else None,
+            handler=text_of(values["event"], MAX_TEXT) if has_event else None,
         )
 
 
 def _as_call(name: str, values: Mapping[str, Any]) -> tuple[str, str] | None:
     """Return the target and the action if guards must also see this command as a `call`."""
     action = values.get("action") or "list"
-    if name == "show":
-        return values["target"], "show"
+    if name == "show" or name in ON_ACTORS:
+        return values["target"], name
     if name == "entity" and action != "kinds":
         is_for_edit = action == "show" and values.get("is_for_edit")
         return _with_slash(values["name"]), "edit" if is_for_edit else action

@@ -94,13 +94,15 @@ class Queries:
 
     async def _act(self, caller: Caller, action: str, actor: str) -> None:
         try:
-            await act_here(self._node, self._runtime, action, actor)
+            outcome = await act_here(self._node, self._runtime, action, actor)
         except ClusterError as error:
+            refusal = Rejected(str(error))
+            vars(refusal)["failure"] = error.code  # it is sent with the refusal
             origin, record = caller.origin, caller._record  # noqa: SLF001
-            self._runtime.inbound_calls.fail(origin, record, Rejected(str(error)))
+            self._runtime.inbound_calls.fail(origin, record, refusal)
             origin.flush()
         else:
-            caller.reply(value=True)
+            caller.reply(outcome)
 
     async def trace(self, actor: Any, run: Any, after: Any) -> Any:
         """Return the next messages of an actor; see `Tracer.read`."""

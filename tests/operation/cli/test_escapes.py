@@ -46,6 +46,8 @@ QUERIES = [
     *(f"find {KEY}", "ring", "cookies", "help", "exit", "config show"),
     *("call shop reply", "call shop refuse", "call shop crash", "cast shop crash"),
     *(f"call cart/{KEY} crash", f"show cart/{KEY}", "show odd"),
+    *("services", "channels", "masters", "pause odd", "resume odd", "restart odd"),
+    *("stop odd", "start odd"),
 ]
 LIVE = {
     "watch": "ValueError.*\n",
@@ -65,6 +67,7 @@ async def foo(start_node):
     actors = {"shop": Shop, "odd": odd}
     async with start_node("foo", actors=actors, entities={"cart": Cart}) as node:
         node.state.set(KEY, HOSTILE)
+        node.services.advertise("search", HOSTILE)
         await node.call(f"cart/{KEY}", "reply")
         await crash(node)
         yield node
@@ -93,7 +96,7 @@ async def test_text_of_the_cluster_is_escaped(at_foo):
         assert_is_only_text(ran.out + ran.err)
         if r"\u202e" in ran.out + ran.err:
             with_escapes.add(line.split(" ")[0])
-    assert with_escapes >= {"state", "actors", "tree", "entities", "call"}
+    assert with_escapes >= {"state", "actors", "tree", "entities", "call", "services"}
 
 
 async def test_typed_text_is_escaped(at_foo, tmp_path, monkeypatch):

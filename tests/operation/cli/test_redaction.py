@@ -20,7 +20,7 @@ TEXT = f"{VALUE} me:{PASSWORD}@db:5432"
 
 WITH_VALUES = [
     *("show worker", "show order/a", "entity show order/a", "tasks", "jobs"),
-    *("actors", "tree", "state", "posts", "posts drop --all"),
+    *("actors", "tree", "state", "posts", "posts drop --all", "services"),
 ]
 WITHOUT_VALUES = [
     *("entity list order", "entity rewrite order", "entities", "entities order"),
@@ -35,11 +35,10 @@ WITHOUT_VALUES = [
         "ping",
         "cookies",
     ),
+    *("channels", "masters", "pause worker", "resume worker", "start worker"),
 ]
 LIVE = ["top", "trace", "watch"]
-NOT_RUN = (
-    f"call cast bench reload {GROUPS['Changing the ring']} {GROUPS['Reading the ring']}"
-)
+NOT_RUN = f"call cast bench reload stop restart {GROUPS['Changing the ring']} {GROUPS['Reading the ring']}"
 """The answer of `call` is the handler's. The others read nothing of the application."""
 
 
@@ -107,6 +106,7 @@ async def test_all_commands_and_pages(foo, at_foo, client, show_values):
     with suppress(ClusterError):
         await foo.once("mail", fail, attempts=1).wait()
     foo.state.set("source", {"urls": [TEXT]})
+    foo.services.advertise("source", {"urls": [TEXT]})
     await foo.entity(Order, "a").call(Order.place)
     await foo.entity(Order, "a").post(Order.refuse, TEXT)
     await eventually(lambda: at_foo("tasks"), lambda ran: "ValueError" in ran.out)

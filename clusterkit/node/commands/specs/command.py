@@ -34,6 +34,7 @@ class WordKind(StrEnum):
     SECONDS = "seconds"
     KEY = "key"
     TARGET = "name[@node]"
+    ACTOR = "actor[@node]"
     EVENT = "event"
     JSON = "json"
     COMMAND = "command"
@@ -96,6 +97,10 @@ class View(Enum):
     ACTORS = "a table of actors"
     ACTOR = "the state, and a section for each list"
     TREE_OF_ACTORS = "a tree of actors"
+    OUTCOME = "what has happened to the actor"
+    SERVICES = "a table of providers"
+    CHANNELS = "a table of channels"
+    MASTERS = "a table of candidates"
     ENTITIES = "a table of kinds, and one of keys"
     ENTITY = "a table of keys, a stored state, or what was changed"
     POSTS = "a table of posts, and their errors"
@@ -234,7 +239,8 @@ class Command:
     """One row of the command table.
 
     Attributes:
-        name: What is typed; also the name of its handler in the command server.
+        name: What is typed.
+        handler: The name of its handler in the command server; by default `name`.
         help: One sentence, for the list of commands.
         example: What is typed, and what the terminal shows then.
         arguments: Positional arguments; only the last may have several words.
@@ -249,12 +255,14 @@ class Command:
             completion need them.
         unchanged: What a terminal shows if the result is false; JSON has null then.
         timed: Whether the request has a `timeout` for the node to keep.
+        extra_time: Seconds for which the node may work on it, beyond the tool's timeout.
         names_user: Whether the request has a `user`, for the log of a change.
         if_late: Text that a tool adds to its timeout error, if the command changes something.
         where: Which program carries it out.
     """
 
     name: str
+    handler: str = ""
     help: str
     example: tuple[str, str]
     arguments: tuple[Argument, ...] = ()
@@ -268,9 +276,13 @@ class Command:
     for_people: tuple[str, ...] = ()
     unchanged: str = ""
     timed: bool = False
+    extra_time: float = 0.0
     names_user: bool = False
     if_late: str = "it may still take effect"
     where: Where = Where.NODE
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "handler", self.handler or self.name)
 
     def check(self, args: Collection[object], values: Mapping[str, object]) -> None:
         """Check the types of the arguments in a tool's request.

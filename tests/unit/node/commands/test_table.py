@@ -21,7 +21,7 @@ from clusterkit.node.commands.specs.table import (
     RING_QUERIES,
 )
 
-ASKED = {name: c for name, c in COMMANDS.items() if c.where is Where.NODE}
+ASKED = {c.handler: c for c in COMMANDS.values() if c.where is Where.NODE}
 COMMON = {flag for o in (*CONNECTION_OPTIONS, *OUTPUT_OPTIONS) for flag in o.flags}
 
 
