@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import BadArguments, ConfigError
 from clusterkit.names import split_target
-from clusterkit.node.commands.dispatcher import command
+from clusterkit.node.commands.dispatcher import Forbidden, command
 from clusterkit.node.commands.other_nodes import ask_members
 from clusterkit.node.commands.specs.actors import ON_ACTORS
+from clusterkit.node.messaging import runtime_of
 from clusterkit.node.overview.actions import candidates
 from clusterkit.node.overview.overview import overview_of
 
@@ -31,15 +32,18 @@ def action_command(action: str) -> CallHandler[Any, ..., Any]:
     async def handler(
         server: CommandDispatcher, target: str, user: str = "", *, force: bool = False
     ) -> dict[str, Any]:
-        actor, member = split_target(target)
+        tool, runtime = server.tool(), runtime_of(server.node)
+        if runtime.middleware.role_of(tool) != "tool":
+            raise Forbidden(f"only a tool may use the command `{action}`, not a client")
+        actor, member = split_target(target, may_be_pool=True)
         if member is None or "/" in actor:  # this node refuses an entity
-            member = server.node.name
+            member = runtime.name
         elif "@" in member:
             raise ConfigError(
                 f"write {actor}@{member.partition('@')[0]}, without an address"
             )
         order = "force_stop" if action == "stop" and force is True else action
-        by = f"{user!s:.100} ({server.tool().name})".lstrip()
+        by = f"{user!s:.100} ({tool.name})".lstrip()
         outcome = await overview_of(server.node).act(order, member, actor, by=by)
         about = {"action": action, "actor": actor, "node": member}
         return about | {

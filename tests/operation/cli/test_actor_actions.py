@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio  # noqa: TID251 - actors of both kinds
 from contextlib import suppress
 from functools import partial
+from itertools import product
 
 import pytest
 import trio
 
-from clusterkit import GenServer, Middleware, Rejected, aio, call, cast
+from clusterkit import GenServer, Middleware, Rejected, aio, call, cast, create_client
 from clusterkit.cli.entity.stored_names import stored_names
 from clusterkit.cli.prompt.completion import NameSnapshot, offers
 from clusterkit.errors import ActorDown, CallTimeout, ClusterError, ConfigError
@@ -17,6 +18,7 @@ from clusterkit.node.commands.specs.actors import ACTION_TIME, ON_ACTORS
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.runtime.process.ordered_restart import PATIENCE
 from clusterkit.testing.sim import simulate
+from tests.operation.cli.conftest import COOKIE
 from tests.promises import Promise
 from tests.sim.rings import form, until
 
@@ -144,10 +146,11 @@ async def test_a_guard_of_call_refuses_each_action(start_node, cli):
         assert await node.call("counter", "add", 1) == 11
 
 
-async def test_a_member_may_not_send_the_commands(foo, bar):
-    for row in ON_ACTORS.values():
-        with pytest.raises(Rejected, match="only tools"):
-            await bar.call("command@foo", row.handler, target="counter")
+async def test_only_a_tool_may_send_the_commands(foo, bar):
+    async with create_client("web", nodes=[foo.address], cookie=COOKIE) as program:
+        for sender, row in product((bar, program), ON_ACTORS.values()):
+            with pytest.raises(Rejected, match="only (a tool|tools) may"):
+                await sender.call("command@foo", row.handler, target="counter")
 
 
 async def test_tab_offers_the_actors_that_an_action_would_change(client, foo, bar):
