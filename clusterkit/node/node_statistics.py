@@ -25,6 +25,9 @@ class EntityStatistics:
         moved: How often one has left for another node.
         crashed: How often one has crashed, or could not start or save.
         lost: Values that were dropped; see `events.EntityLost`.
+        busy_workers: For a pool, the workers that run a handler; None for other kinds. In a
+            pool, `active` counts all workers, and `mailbox` the calls that wait for one.
+        failed_workers: For a pool, the workers whose latest `init` has failed; None likewise.
     """
 
     kind: str
@@ -36,6 +39,8 @@ class EntityStatistics:
     moved: int
     crashed: int
     lost: int
+    busy_workers: int | None = None
+    failed_workers: int | None = None
 
 
 @frozen(kw_only=True)

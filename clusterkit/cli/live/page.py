@@ -207,13 +207,21 @@ def _node_row(member: MemberRow) -> LiveRow:
     return LiveRow(cells, numbers, bool(note or member.status))
 
 
+def _state_of(actor: ActorRow) -> str:
+    if actor.failed_workers:
+        return f"{actor.failed_workers} of {actor.entities} failed"
+    if actor.busy_workers is not None:
+        return f"{actor.busy_workers} of {actor.entities} busy"
+    return actor.state if actor.entities is None else f"{actor.entities} active"
+
+
 def _actor_row(node: str, actor: ActorRow, *, has_rate: bool) -> LiveRow:
     crash = actor.crash
     cells = {
         "ACTOR": actor.name,
         "NODE": node,
         "TYPE": actor.type,
-        "STATE": actor.state if actor.entities is None else f"{actor.entities} active",
+        "STATE": _state_of(actor),
         "MSG/S": cell_amount(actor.rate) if has_rate else NOTHING,
         "MAILBOX": cell_amount(actor.mailbox),
         "TIME": cell_duration(actor.handler_time),
@@ -231,4 +239,6 @@ def _actor_row(node: str, actor: ActorRow, *, has_rate: bool) -> LiveRow:
         "BUSY": actor.busy,
         "RESTARTS": actor.restarts,
     }
-    return LiveRow(cells, numbers, actor.state != "running")
+    return LiveRow(
+        cells, numbers, actor.state != "running" or bool(actor.failed_workers)
+    )

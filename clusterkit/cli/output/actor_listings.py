@@ -1,4 +1,4 @@
-"""Services, channels and masters as tables, and the outcome of an action on an actor."""
+"""Services, channels, masters and pools as tables, and the outcome of an action."""
 
 from __future__ import annotations
 
@@ -85,6 +85,23 @@ def masters_text(rows: Sequence[Row], style: Style) -> str:
     ]
     numbers = ["EPOCH", "WEIGHT", "REQUIRED"]
     return table(["NODE", "ROLE", *numbers], cells, style, numbers=numbers)
+
+
+def pools_text(rows: Sequence[Row], style: Style) -> str:
+    """Return a table with the workers and the waiting calls of each pool on each host."""
+    numbers = {
+        "WORKERS": "active",
+        "BUSY": "busy_workers",
+        "FAILED": "failed_workers",
+        "WAITING": "mailbox",
+        "HANDLED": "handled",
+        "CRASHED": "crashed",
+    }
+    cells = [
+        [f"{row['kind']}/", row["node"], *(str(row[n]) for n in numbers.values())]
+        for row in rows
+    ]
+    return table(["POOL", "NODE", *numbers], cells, style, numbers=[*numbers])
 
 
 def _role(candidate: Row) -> str:

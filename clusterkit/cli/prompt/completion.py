@@ -37,6 +37,7 @@ class NameSnapshot:
         elsewhere: The same as `actors` for other nodes, by node; those whose actors are
             not known are left out.
         kinds: The same as `actors` for the kinds of entities.
+        pools: The kinds that are pools.
         stored: Returns the names that begin with a text; see `stored_names`.
     """
 
@@ -47,6 +48,7 @@ class NameSnapshot:
         default_factory=dict
     )
     kinds: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
+    pools: frozenset[str] = frozenset()
     stored: Callable[..., Sequence[str]] = field(
         default=lambda _, **__: (), compare=False
     )
@@ -66,6 +68,7 @@ class NameSnapshot:
             actors=_handlers_of(actors),
             node=node,
             kinds=_handlers_of(kinds),
+            pools=frozenset(row["name"] for row in kinds if row.get("is_pool")),
             elsewhere={name: _handlers_of(rows) for name, rows in elsewhere.items()},
         )
 
@@ -186,7 +189,9 @@ def _entities(
 ) -> Iterator[tuple[str, str]]:
     """Offer kinds of entities, and after a slash their keys, where a word may be one."""
     if "/" in typed:
-        if kind in (WordKind.RECEIVER, WordKind.TARGET):
+        if (prefix := typed.partition("/")[0]) in known.pools:
+            yield f"{prefix}/", "a pool"  # it has no keys
+        elif kind in (WordKind.RECEIVER, WordKind.TARGET):
             yield from ((name, "") for name in known.stored(typed))
     elif kind in (WordKind.RECEIVER, WordKind.ENTITY_KIND):
         yield from ((name, "") for name in sorted({*known.kinds, *known.stored(typed)}))
@@ -277,7 +282,7 @@ def _targets(typed: str, known: NameSnapshot) -> Iterator[tuple[str, str]]:
     for name in known.actors:
         yield name, ""
     for kind in known.kinds:
-        yield f"{kind}/", "an entity; add its key"
+        yield f"{kind}/", "a pool" if kind in known.pools else "an entity; add its key"
     for node, actors in known.elsewhere.items():
         for name in actors:
             if name != COMMAND:  # each node has one, and it cannot be called

@@ -85,6 +85,15 @@ class WorkerActivation(PinnedActivation):
         """Whether it only waits for a call."""
         return self.awaits_message and self.is_ready
 
+    @property
+    def shown_state(self) -> str:
+        """Its state for operators; one that runs is `busy` or `free`."""
+        if self.start_error is not None:
+            return "failed"
+        if self.state != "running":
+            return self.state
+        return "free" if self.is_free else "busy"
+
     def take_call(self) -> bool:
         """Fetch the oldest call of the pool; return whether there was one."""
         if (item := self.pool.next_call()) is None:

@@ -72,13 +72,13 @@ def runs_here(kinds: Mapping[str, HostedKind], name: str) -> bool:
 
 
 def _keys(kind: HostedKind, limit: int) -> list[dict[str, Any]]:
-    first = nsmallest(
-        limit, kind.activations.values(), key=lambda a: (-len(a.mailbox.queue), a.name)
-    )
+    queue = f"{kind.name}/"  # of a pool; it is no worker
+    keyed = (a for a in kind.activations.values() if a.name != queue)
+    first = nsmallest(limit, keyed, key=lambda a: (-len(a.mailbox.queue), a.name))
     return [
         {
             "key": activation.name.partition("/")[2],
-            "state": activation.state,
+            "state": activation.shown_state,
             "mailbox": len(activation.mailbox.queue),
         }
         for activation in first
@@ -89,4 +89,4 @@ def _handlers(kind: HostedKind) -> dict[str, Any]:
     handlers = list(kind.cls._clusterkit_handlers.items())[:MAX_HANDLERS]  # noqa: SLF001
     decorators = "call", "cast"
     names = {by: [n for n, h in handlers if h.decorator == by] for by in decorators}
-    return {"name": kind.name, **names}
+    return {"name": kind.name, "is_pool": kind.is_pool, **names}

@@ -96,6 +96,8 @@ class ActorCounts:
                 handled=kind.handled,
                 restarts=kind.crashed,
                 entities=kind.active,
+                busy_workers=kind.busy_workers,
+                failed_workers=kind.failed_workers,
             )
         process = self.processes.get(name)
         actor = (

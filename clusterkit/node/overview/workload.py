@@ -33,7 +33,8 @@ class Workload:
                 ages, group, queued = handler_ages(p), group_of(name), p.mailbox.queue
                 if ages:
                     self.ages.setdefault(group, []).extend(ages)
-                if group != name and (ages or queued):
+                has_key = bool(name.partition("/")[2])  # unlike the queue of a pool
+                if has_key and (ages or queued):
                     age = max(ages, default=None)
                     row = EntityRow(name=name, mailbox=len(queued), handler_age=age)
                     self._entities[group].append(row)

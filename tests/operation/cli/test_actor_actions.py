@@ -149,7 +149,7 @@ async def test_a_guard_of_call_refuses_each_action(start_node, cli):
 async def test_only_a_tool_may_send_the_commands(foo, bar):
     async with create_client("web", nodes=[foo.address], cookie=COOKIE) as program:
         for sender, row in product((bar, program), ON_ACTORS.values()):
-            with pytest.raises(Rejected, match="only (a tool|tools) may"):
+            with pytest.raises(Rejected, match=r"only (a tool|tools) may"):
                 await sender.call("command@foo", row.handler, target="counter")
 
 
