@@ -54,11 +54,16 @@ async def stop(activation: Activation, by: str) -> str | None:
     """
     runtime = activation.runtime
     deadline, pause, handler = runtime.now() + wait_budget(), GRACE, None
+    former = activation.server
+
+    def has_ended() -> bool:
+        # A worker restarts at once, even inside `start_blocked`.
+        is_replaced = activation.kind.is_pool and activation.server is not former
+        return is_replaced or not activation.is_running
+
     activation.paused = False
     activation.close("shutdown")
-    while not await poll_until(
-        lambda: not activation.is_running, min(pause, max(deadline - runtime.now(), 0))
-    ):
+    while not await poll_until(has_ended, min(pause, max(deadline - runtime.now(), 0))):
         if runtime.now() >= deadline:
             raise _not_ended(activation)
         interrupted = _interrupt(activation, by)

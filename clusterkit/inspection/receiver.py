@@ -180,7 +180,7 @@ async def _require_destination(
             refuses the request.
     """
     runtime, name, host = request.runtime, request.name, request.host
-    owner = runtime.router.owner(name)
+    owner = runtime.router.owner_for_tools(name)
     if host is None or request.kind is None:
         if owner is not None:
             raise Moved(owner)

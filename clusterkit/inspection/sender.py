@@ -148,7 +148,7 @@ class _Route(NamedTuple):
         if not hosts:  # ask this node, or the one that this client is connected to
             return [runtime.kernel.home]
         if key and OPERATIONS[self.operation].needs_owner:
-            return [runtime.router.owner(self.name) or runtime.name]
+            return [runtime.router.owner_for_tools(self.name) or runtime.name]
         runtime.kernel.rng.shuffle(hosts)
         hosts.sort(key=lambda h: (h == runtime.name, runtime.kernel.is_connected(h)))
         return hosts

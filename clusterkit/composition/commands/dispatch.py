@@ -29,7 +29,7 @@ async def run(name: str, server: GenServer, values: dict[str, Any]) -> Any:
     if type(user := values.get("user")) is str:
         tool.metadata[USER] = user[:_MAX_USER]
     if name == "show":
-        actor, at = parse_target(node.kernel, values["target"], may_be_pool=True)
+        actor, at = parse_target(node.kernel, values["target"])
         timeout = values["timeout"]
         return await ask(runtime, name, actor, requester=tool, node=at, timeout=timeout)
     module = import_module(f"clusterkit.composition.commands.{name}")  # each is large

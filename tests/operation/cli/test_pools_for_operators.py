@@ -5,15 +5,19 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from functools import partial
+from itertools import product
 
 import pytest
 import trio
-from tests.fronts.web.dashboard.clusters import OPERATOR, SECRET
 
 from clusterkit import Worker, call, web
 from clusterkit.cli.prompt.completion import NameSnapshot, offers
+from clusterkit.errors import ClusterError
+from clusterkit.metrics import Metrics
 from clusterkit.node.overview.overview import overview_of
+from tests.fronts.web.dashboard.clusters import OPERATOR, SECRET
 from tests.fronts.web.dashboard.pages import client_of
+from tests.operation.metrics.samples import labels, total
 from tests.waiting import until
 
 
@@ -45,8 +49,14 @@ def go():
 
 
 @pytest.fixture
-async def foo(start_node, go):
-    async with start_node("foo", entities=[partial(Router, go)]) as node:
+def collector():
+    return Metrics()
+
+
+@pytest.fixture
+async def foo(start_node, go, collector):
+    options = {"entities": [partial(Router, go)], "middleware": [collector]}
+    async with start_node("foo", **options) as node:
         await until(lambda: figures(node) == (0, 1, 0))
         yield node
 
@@ -57,7 +67,7 @@ def figures(node):
 
 
 @pytest.fixture
-async def _loaded(foo, go):
+async def loaded(foo, go):
     """Two workers are busy, one has failed, and four calls wait."""
     async with trio.open_nursery() as nursery:
         for _ in range(6):
@@ -78,6 +88,38 @@ async def test_a_call_gets_the_types_that_the_worker_declares(foo, cli, start_no
             assert (await cli("-p", node.port, *words)).data == 3
 
 
+async def test_other_commands_name_the_remedy(at_foo):
+    for line in ("cast router/ route 1", "show router/", "trace router/"):
+        assert "`entities router` lists" in (await at_foo(*line.split())).err
+    assert "router/ for a pool" in (await at_foo("call", "router", "route")).err
+
+
+async def test_a_worker_that_hangs_is_ended_once(at_foo, foo, go):
+    failures = []
+
+    async def wait():
+        try:
+            await foo.pool(Router).within(60).call(Router.wait)
+        except ClusterError as error:
+            failures.append(error)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(4):
+            nursery.start_soon(wait)
+        await until(lambda: figures(foo) == (2, 1, 2))
+        ran = await at_foo("entity", "end", "router/1")
+        go.set()
+    assert (ran.data["ended"], ran.data["handler"], len(failures)) == (True, "wait", 1)
+
+
+async def test_a_worker_is_that_of_the_connected_node(foo, go, cli, start_node):
+    async with start_node("bar", entities=[partial(Router, go)]) as bar:
+        await bar.meet(foo.address)
+        await until(lambda: figures(bar) == (0, 1, 0))
+        for node, name in product((foo, bar), ("router/1", "router/3")):
+            assert (await cli("-p", node.port, "show", name)).data["node"] == node.name
+
+
 async def test_tab_offers_the_pool_and_its_handlers(client):
     kinds = await client.call("entities", {"handlers": True, "timeout": 5}, 5)
     known = NameSnapshot.of("foo", [], [], {}, kinds)
@@ -88,8 +130,10 @@ async def test_tab_offers_the_pool_and_its_handlers(client):
     assert [offer.word for offer in offers("call router/ r", known)] == ["route"]
 
 
-@pytest.mark.usefixtures("_loaded")
-async def test_the_listings_count_workers_and_waiting_calls(at_foo):
+async def test_the_listings_count_workers_and_waiting_calls(
+    loaded, at_foo, monkeypatch
+):
+    monkeypatch.setenv("NO_COLOR", "1")
     data = (await at_foo("entities", "router")).data
     states = {row["key"]: row["state"] for row in data["keys"]}
     assert states == {"1": "busy", "2": "busy", "3": "failed"}
@@ -100,23 +144,13 @@ async def test_the_listings_count_workers_and_waiting_calls(at_foo):
     assert "1 of 3 failed" in (await at_foo("top", "--once", terminal=True)).out
 
 
-@pytest.mark.usefixtures("_loaded")
-async def test_the_metrics_have_no_label_for_a_worker(foo):
-    text = (await client_of(web.app(foo, public=True)).get("/metrics")).text
-    series = re.findall(
-        r'^clusterkit_(pool_\w+)\{kind="router",node="foo"\} (\d+)', text, re.MULTILINE
-    )
-    assert dict(series) == {
-        "pool_workers": "3",
-        "pool_workers_busy": "2",
-        "pool_workers_failed": "1",
-        "pool_calls_waiting": "4",
-    }
-    assert "router/" not in text
+async def test_the_metrics_have_no_label_for_a_worker(loaded, collector):
+    names = "workers", "workers_busy", "workers_failed", "calls_waiting"
+    assert [total(collector, f"pool_{n}", kind="router") for n in names] == [3, 2, 1, 4]
+    assert labels(collector, "kind") == {"router"}
 
 
-@pytest.mark.usefixtures("_loaded")
-async def test_the_dashboard_shows_workers_instead_of_keys(foo):
+async def test_the_dashboard_shows_workers_instead_of_keys(loaded, foo):
     browser = client_of(web.app(foo, operator_secret=SECRET))
 
     async def words(path):

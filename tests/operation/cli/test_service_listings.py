@@ -28,7 +28,9 @@ async def test_a_node_without_any_says_so(at_foo):
         assert (await at_foo(name, terminal=True)).out == text
 
 
-async def test_each_node_lists_what_it_knows(at_foo, foo, start_node):
+async def test_each_node_lists_what_it_knows(at_foo, foo, start_node, monkeypatch):
+    monkeypatch.setenv("NO_COLOR", "1")
+
     async def words(*line):
         return " ".join((await at_foo(*line, terminal=True)).out.split())
 
