@@ -26,6 +26,7 @@ FILES = [
     "tests/structure/typing/public_tasks.py",
     "tests/structure/typing/queued_sagas.py",
     "tests/structure/typing/queues.py",
+    "tests/structure/typing/pools.py",
     "docs/examples/bank.py",
     "docs/examples/bank_day.py",
 ]
