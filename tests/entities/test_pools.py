@@ -68,6 +68,8 @@ def router(request):
 
 async def cluster(sim, cls, hosts="ab"):
     """Start these hosts beside a node without workers; return that node's pool."""
+    for record in "runs", "starts", "ends":  # of an earlier seed
+        getattr(cls, record, []).clear()
     web = await sim.start("web")
     for name in hosts:
         await sim.start(name, entities=[cls], seeds=[web.address])
