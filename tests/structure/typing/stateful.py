@@ -43,7 +43,7 @@ async def play(room: ActorRef[Room]) -> None:
 
 
 class Stats(StatefulEntity[int], kind="stats", always=["main"]):
-    def init(self) -> None:
+    async def init(self) -> None:
         self.run_every(1, self.tick)
 
     def tick(self) -> None:
