@@ -67,6 +67,26 @@ async def test_a_limiter_forgets_only_unsaved_hits_of_a_killed_host(
 
 @both_events
 @one_seed
+async def test_rides_expire_unless_their_host_is_killed(sim, example, event, capsys):
+    rides, site, keys = example("rides"), Deployment(sim, event), range(10)
+    rides.OFFER_SECONDS = 60
+    await site.host(rides.Router, rides.Ride, rides.Board, store=None)
+    for key in keys:
+        await site.entity(rides.Ride, key).call(rides.Ride.offer)
+    host = site.node.owner("main", kind="board").id
+    elsewhere = [key for key in keys if site.node.owner(key, kind="ride").id != host]
+    assert 1 < len(elsewhere) < len(keys)
+    await site.disturb(host)
+    await eventually(site.is_settled)
+    await site.entity(rides.Ride, elsewhere[0]).call(rides.Ride.accept)
+    assert await site.node.pool(rides.Router).call(rides.Router.route, [3, -1]) == 5
+    await trio.sleep(61)
+    expired = len(elsewhere if event == KILL else keys) - 1
+    assert capsys.readouterr().out.endswith(f"expired offers: {expired}\n")
+
+
+@both_events
+@one_seed
 async def test_an_auction_forgets_only_the_bids_on_a_killed_host(sim, example, event):
     auction, site, lots = example("auction"), Deployment(sim, event), range(10)
     cls, bid = auction.Lot, auction.Bid("ann", 1)

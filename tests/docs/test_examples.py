@@ -77,6 +77,11 @@ PRINTED = {
         alice: False
         bob: True
     """,
+    "rides.py": """
+        the route has 11 km
+        ann's offer is accepted
+        expired offers: 1
+    """,
     "cart.py": r"""
         {'tea': 1}
         killed \w+
