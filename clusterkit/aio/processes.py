@@ -29,7 +29,8 @@ async def in_process(
             async def route(self, a: Point, b: Point) -> int:
                 return await aio.in_process(shortest, a, b)
 
-    It has the rules of `clusterkit.in_process`, and shares its children.
+    `function`, `args` and `kwargs` follow the rules of `clusterkit.in_process`, whose
+    children this shares.
     """
     if in_trio_task():
         raise ConfigError("this code runs on trio; use clusterkit.in_process here")
@@ -38,7 +39,7 @@ async def in_process(
 
 
 class AsyncioWaiter:
-    """A `Waiter` for a task of asyncio."""
+    """The `CallerWaits` of a task of asyncio."""
 
     async def checkpoint(self) -> None:
         """Let other tasks run."""

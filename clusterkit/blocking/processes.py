@@ -26,8 +26,9 @@ def in_process(function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -
         def thumbnail(request):
             return HttpResponse(blocking.in_process(resize, request.body))
 
-    It has the rules of `clusterkit.in_process`, and shares its children. Nothing can
-    cancel a thread, so use that function in a step that needs a timeout.
+    `function`, `args` and `kwargs` follow the rules of `clusterkit.in_process`, whose
+    children this shares. Nothing can cancel a thread, so a step's `timeout` kills the child
+    only if the step is an `async def` that awaits `in_process`.
 
     Raises:
         ConfigError: This thread runs an event loop.

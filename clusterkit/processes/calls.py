@@ -15,7 +15,7 @@ from clusterkit.processes.waiting import TrioWaiter
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.processes.waiting import Waiter
+    from clusterkit.processes.waiting import CallerWaits
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -38,9 +38,10 @@ async def in_process(
     A process runs one such call for each core at a time, and the others wait in order.
     With several worker processes, each has its own children.
 
-    The function must be defined at the top level of a module. Its arguments and its result
-    are pickled. The child imports that module, after it has set Django up if your process
-    has. So a function of the main script needs the usual `if __name__ == "__main__":`.
+    `function` must be defined at the top level of a module. Its `args`, its `kwargs` and its
+    result are pickled. The child imports that module, after it has set Django up if your
+    process has. So a function of the main script needs the usual
+    `if __name__ == "__main__":`.
 
     A child stays for later calls, so `functools.cache` keeps what it has loaded. It ignores
     Ctrl-C and SIGTERM, so that a shutdown can finish its work, and dies with your process.
@@ -62,7 +63,7 @@ async def in_process(
     return typed("R", unpack_outcome(outcome))
 
 
-async def outcome_of(call: bytes, waiter: Waiter) -> bytes | bytearray:
+async def outcome_of(call: bytes, waiter: CallerWaits) -> bytes | bytearray:
     """Run a packed call in a child, or in place in a simulation; return its packed outcome."""
     if simulated_clock.get() is None:
         return await CHILDREN.ask(call, waiter)

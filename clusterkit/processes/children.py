@@ -18,7 +18,7 @@ from clusterkit.processes.pickles import LENGTH
 from clusterkit.processes.serving import Program
 
 if TYPE_CHECKING:
-    from clusterkit.processes.waiting import Waiter
+    from clusterkit.processes.waiting import CallerWaits
 
 _SERVE: Final = "from clusterkit.processes.serving import serve; serve()"
 
@@ -51,7 +51,7 @@ class Child:
         """Whether the process still runs."""
         return self._group.process.poll() is None
 
-    async def ask(self, call: bytes, waiter: Waiter) -> bytearray:
+    async def ask(self, call: bytes, waiter: CallerWaits) -> bytearray:
         """Send a packed call, and return its packed outcome. Any error ends the child."""
         pickles, self._unsent = [*self._unsent, call], []
         try:
@@ -83,7 +83,7 @@ class Child:
         self._group.kill()
         self._socket.close()
 
-    async def _send(self, data: bytes, waiter: Waiter) -> None:
+    async def _send(self, data: bytes, waiter: CallerWaits) -> None:
         rest = memoryview(data)
         while rest:
             try:
@@ -91,7 +91,7 @@ class Child:
             except BlockingIOError:
                 await waiter.until_ready(self._socket.fileno(), to_write=True)
 
-    async def _receive(self, length: int, waiter: Waiter) -> bytearray:
+    async def _receive(self, length: int, waiter: CallerWaits) -> bytearray:
         data = bytearray(length)
         rest = memoryview(data)
         while rest:
@@ -106,7 +106,7 @@ class Child:
         return data
 
 
-class Children:
+class ChildPool:
     """Gives the cores to the callers of all loops and threads, in order of arrival.
 
     A caller's *claim* is a future that is done once the caller has a core.
@@ -123,7 +123,7 @@ class Children:
         # The garbage collector may close an abandoned call while this is held.
         self._lock = threading.RLock()
 
-    async def ask(self, call: bytes, waiter: Waiter) -> bytearray:
+    async def ask(self, call: bytes, waiter: CallerWaits) -> bytearray:
         """Run a packed call in a child; return its packed outcome."""
         claim = Future[None]()
         try:
@@ -165,6 +165,6 @@ class Children:
         return None
 
 
-CHILDREN: Final = Children()
+CHILDREN: Final = ChildPool()
 atexit.register(CHILDREN.stop_idle)
 os.register_at_fork(after_in_child=CHILDREN.forget)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
 
-class Waiter(Protocol):
+class CallerWaits(Protocol):
     """The waits that a call needs."""
 
     async def checkpoint(self) -> None:
@@ -29,7 +29,7 @@ class Waiter(Protocol):
 
 
 class TrioWaiter:
-    """A `Waiter` for a task of trio."""
+    """The `CallerWaits` of a task of trio."""
 
     async def checkpoint(self) -> None:
         """Let other tasks run."""
@@ -53,7 +53,7 @@ class TrioWaiter:
 
 
 class ThreadWaiter:
-    """A `Waiter` that blocks, so its caller's coroutine never suspends."""
+    """The `CallerWaits` of a thread. They block, so the caller's coroutine never suspends."""
 
     async def checkpoint(self) -> None:
         """Do nothing, since a thread has no other tasks."""
