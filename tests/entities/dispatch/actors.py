@@ -42,7 +42,9 @@ def singleton_class(schedule, history):
         async def init(self) -> None:
             self.instance = next(instances)
             self.run_every(TICK, self.tick)
-            await self.node.channels.subscribe("news", self.hear)
+            subscribing = self.node.channels.subscribe("news", self.hear)
+            if front is aio:
+                await subscribing
 
         def tick(self) -> None:
             match history.next_tick.pop(self.key, None):

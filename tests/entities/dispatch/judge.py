@@ -14,7 +14,24 @@ from typing import NamedTuple
 from tests.promises import STRICTER, Promise
 
 PROMISES = {
-    "call ran twice": [Promise("call-at-most-once")],
+    "call ran twice": [Promise("pool-call-runs-once")],
+    "worker had two calls": [Promise("pool-call-runs-once")],
+    "wrong answer": [Promise("call-ends-in-time")],
+    "refused call ran": [Promise("not-run-is-retryable")],
+    "crash failed another call": [Promise("pool-bad-request-fails-alone")],
+    "call failed": [
+        Promise("pool-survives-rolling-restart", "pool-bad-request-fails-alone")
+    ],
+    "workers missing": [Promise("pool-finds-free-worker")],
+    "two singletons": [Promise("one-entity-per-key")],
+    "singleton lost its state": [Promise("move-loses-nothing", "state-survives-bug")],
+    "singleton stopped": [Promise("always-runs")],
+    "singleton not subscribed": [Promise("always-runs")],
+    "timer lost": [Promise("timer-travels")],
+    "timer fired twice": [Promise("timer-travels")],
+    "timer early": [Promise("timer-travels")],
+    "void timer fired": [Promise("timer-travels")],
+    "cancelled timer fired": [Promise("cancelled-timer-never-arrives")],
     "late": STRICTER,
 }
 

@@ -150,7 +150,7 @@ class World:
         """Wait until the running nodes give keys to a host, as a deploy waits for readiness."""
 
         def is_known(node):
-            return host in {owner.id for owner in node.owners("", 9, kind="offer")}
+            return any(node.owner(n, kind="offer").id == host for n in range(100))
 
         with trio.fail_after(60 + OVERTIME):
             while True:
