@@ -14,6 +14,8 @@ from tests.entities.dispatch.judge import Run, Tick
 FRONTS = {"trio": (clusterkit, trio.sleep), "asyncio": (aio, asyncio.sleep)}
 SINGLETONS = ["north", "south", "west"]
 TICK = 0.5
+SPARE = -1
+"""The count of a copy whose host has begun alone. It never ticks, so it must not stay."""
 
 
 def worker_class(schedule, history):
@@ -41,12 +43,16 @@ def singleton_class(schedule, history):
     class Meter(front.StatefulEntity[int], kind="meter", always=SINGLETONS):
         async def init(self) -> None:
             self.instance = next(instances)
+            if self.node.name in history.loners:
+                self.state = SPARE
             self.run_every(TICK, self.tick)
             subscribing = self.node.channels.subscribe("news", self.hear)
             if front is aio:
                 await subscribing
 
         def tick(self) -> None:
+            if self.state == SPARE:
+                return
             match history.next_tick.pop(self.key, None):
                 case "crash":
                     raise KeyError(self.key)
@@ -66,16 +72,18 @@ def singleton_class(schedule, history):
 
 
 def offer_class(schedule, history):
-    front = FRONTS[schedule.front][0]
+    front, sleep = FRONTS[schedule.front]
 
     class Offer(front.StatefulEntity[int], kind="offer"):
         idle = schedule.idle
 
         @call
-        def make(self, number: int, seconds: float, is_bad: bool) -> None:
+        async def make(self, number: int, seconds: float, is_bad: bool) -> None:
             self.state += 1
             self.send_after(seconds, ("expire", number))
             history.note_timer(number, self.key, seconds, is_void=is_bad)
+            if schedule.busy:
+                await sleep(schedule.busy)
             if is_bad:
                 raise KeyError(number)
 

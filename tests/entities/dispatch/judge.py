@@ -25,7 +25,7 @@ PROMISES = {
     "workers missing": [Promise("pool-finds-free-worker")],
     "two singletons": [Promise("one-entity-per-key")],
     "singleton lost its state": [Promise("move-loses-nothing", "state-survives-bug")],
-    "singleton stopped": [Promise("always-runs")],
+    "singleton stopped": [Promise("always-runs", "always-older-copy-stays")],
     "singleton not subscribed": [Promise("always-runs")],
     "timer lost": [Promise("timer-travels")],
     "timer fired twice": [Promise("timer-travels")],
@@ -91,6 +91,7 @@ class History:
     Attributes:
         runs: By the number of a request, the workers that have begun it.
         next_tick: By singleton, whether its next tick shall "crash" or "exit".
+        loners: The hosts that have not yet met the others.
         at_rest: When the last checks began, long after the last event.
         heard: The singletons that have got the one channel message, which is sent at rest.
         idle_workers: By how many the workers that took calls at rest fell short.
@@ -100,7 +101,7 @@ class History:
         self.now = now
         self.runs, self.calls = defaultdict(list), []
         self.ticks, self.exits = defaultdict(list), defaultdict(list)
-        self.next_tick, self.heard = {}, []
+        self.next_tick, self.heard, self.loners = {}, [], set()
         self.timers, self.faults = {}, []
         self.at_rest, self.idle_workers = inf, 0
 

@@ -2,7 +2,7 @@
 
 | family | its events |
 |---|---|
-| graceful | hosts join, restart, stop, leave and go offline, one at a time |
+| graceful | hosts join, meet, restart, stop, leave and go offline; some of that overlaps |
 | kills | the same, and hosts are killed, with or without a reset |
 | partitions | the same as graceful, and hosts are cut off |
 | mixed | all of these |
@@ -14,12 +14,15 @@ from dataclasses import dataclass
 from math import inf
 from random import Random
 
-GRACEFUL = ("join", "restart", "restart", "roll", "stop", "leave", "offline")
+GRACEFUL = (
+    *("join", "meet", "restart", "roll", "stop", "leave", "offline"),
+    *("replace", "bounce"),
+)
 FAULTS = {
     "graceful": (),
-    "kills": ("kill", "power_off"),
-    "partitions": ("partition",),
-    "mixed": ("kill", "power_off", "partition"),
+    "kills": ("kill", "power_off", "kill_in_stop"),
+    "partitions": ("partition", "split_in_join"),
+    "mixed": ("kill", "power_off", "kill_in_stop", "partition", "split_in_join"),
 }
 
 
@@ -32,6 +35,7 @@ class Schedule:
         seconds: What a slow request takes a worker.
         delay: The one-way delay of the network.
         idle: That of the entities with timers.
+        busy: What a handler of those entities awaits after it has set a timer.
         has_bugs: Whether some requests, ticks and handlers crash, and singletons exit.
     """
 
@@ -46,6 +50,7 @@ class Schedule:
     delay: float
     idle: float
     has_bugs: bool
+    busy: float
 
 
 def draw(seed):
@@ -66,4 +71,5 @@ def draw(seed):
         delay=rng.choice([0, 0.001, 0.02]),
         idle=rng.choice([inf, 2.0]) if store else inf,
         has_bugs=rng.random() < 0.6,
+        busy=rng.choice([0, 0.02, 0.3]),
     )

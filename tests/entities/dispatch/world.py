@@ -3,6 +3,7 @@
     python -m tests.entities.dispatch.world 0 200
 
 A member without these classes and a client call the pool, and set and cancel timers.
+The hosts call the pool, too.
 Nobody ever sends a singleton a message, except once on a channel at the end.
 """
 
@@ -46,6 +47,7 @@ class World:
         self.solver, _, self.offer = self.classes
         self.hosts, self.names, self.numbers = [], count(), count()
         self.is_over, self.story = False, []
+        self.callers = {}  # by host, the cancel scope of its calls
 
     def tell(self, text):
         self.story.append(f"{self.history.now():7.2f} {text}")
@@ -53,14 +55,14 @@ class World:
     async def run(self):
         self.sim.network.everywhere(delay=self.schedule.delay)
         self.web = await self.sim.start("web")
-        for _ in range(self.schedule.hosts):
-            await self.join()
-        await trio.sleep(2)
         options = {"cookie": "simulated", "platform": self.sim.platform("client")}
         async with (
             create_client("client", nodes=[self.web.address], **options) as client,
             trio.open_nursery() as self.nursery,
         ):
+            for _ in range(self.schedule.hosts):
+                await self.join()
+            await trio.sleep(2)
             for sender in self.web, client:
                 self.nursery.start_soon(self.keep_calling, sender)
                 self.nursery.start_soon(self.keep_offering, sender)
@@ -107,6 +109,14 @@ class World:
                 self.nursery.start_soon(self.request, sender, number, seconds, is_bad)
             pause = 4 * sum(durations) / schedule.per_host
             await trio.sleep(pause + rng.uniform(0, 0.3))
+
+    async def keep_calling_from(self, node, scope):
+        """Make quick calls from a host, until it begins to end."""
+        rng = self.sim.generator(f"calls of {node.name}")
+        with scope:
+            while not self.is_over:
+                await self.request(node, next(self.numbers), 0.01, False)
+                await trio.sleep(rng.uniform(0, 1))
 
     async def request(self, sender, number, seconds, is_bad):
         pool, began = sender.pool(self.solver).within(PATIENCE), self.history.now()
@@ -159,14 +169,38 @@ class World:
                         return
                 await trio.sleep(0.1)
 
+    async def enlist(self, host):
+        await self.until_hosting(host)
+        scope = self.callers[host] = trio.CancelScope()
+        self.nursery.start_soon(self.keep_calling_from, self.sim.nodes[host], scope)
+
+    def dismiss(self, host):
+        if scope := self.callers.pop(host, None):
+            scope.cancel()
+
+    async def start_host(self, seeds, *, is_alone=False):
+        self.hosts.append(host := f"h{next(self.names)}")
+        self.tell(f"{host} starts with the seeds {seeds}")
+        if is_alone:
+            self.history.loners.add(host)
+        await self.sim.start(
+            host,
+            entities=self.classes,
+            store=self.schedule.store,
+            seeds=seeds,
+            disk=self.rng.random() < 0.6,
+        )
+        return host
+
     async def end(self, host):
         self.tell(f"{host} stops")
+        self.dismiss(host)
         await self.sim.stop(host)
 
     async def start_again(self, host):
         self.tell(f"{host} starts again")
         await self.sim.restart(host)
-        await self.until_hosting(host)
+        await self.enlist(host)
 
     def begin_fault(self, kind, spared=()):
         self.history.faults.append(Fault(kind, self.history.now(), frozenset(spared)))
@@ -178,16 +212,32 @@ class World:
     # Events.
 
     async def join(self):
-        self.hosts.append(host := f"h{next(self.names)}")
-        self.tell(f"{host} joins")
-        await self.sim.start(
-            host,
-            entities=self.classes,
-            store=self.schedule.store,
-            seeds=[self.web.address],
-            disk=self.rng.random() < 0.6,
-        )
-        await self.until_hosting(host)
+        await self.enlist(await self.start_host([self.web.address]))
+
+    async def meet(self):
+        """Start a host without seeds. Without a store it has singletons of its own at first."""
+        if self.schedule.store:
+            await self.enlist(await self.start_host([]))
+            return
+        host = await self.start_host([], is_alone=True)
+        await trio.sleep(self.rng.choice([0.1, 2]))
+        self.history.loners.remove(host)
+        await self.sim.nodes[host].meet(self.web.address)
+        await self.enlist(host)
+
+    async def replace(self):
+        """Let one host join while another one stops."""
+        self.hosts.remove(host := self.choose_host())
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.join)
+            await trio.sleep(self.rng.choice([0, 0.02, 0.1]))
+            await self.end(host)
+
+    async def bounce(self):
+        """Stop a host as soon as it has joined."""
+        await self.start_host([self.web.address])
+        await trio.sleep(self.rng.choice([0.03, 0.1, 0.3]))
+        await self.end(self.hosts.pop())
 
     async def restart(self):
         await self.end(host := self.choose_host())
@@ -206,6 +256,7 @@ class World:
     async def leave(self):
         self.hosts.remove(host := self.choose_host())
         self.tell(f"{host} leaves")
+        self.dismiss(host)
         await self.sim.nodes[host].gossip.leave()
         await self.end(host)
 
@@ -225,6 +276,7 @@ class World:
         self.begin_fault(
             "kill", [k for k in OFFERS + SINGLETONS if self.owner(k) != host]
         )
+        self.dismiss(host)
         await self.sim.crash(host, silent=silent)
         await trio.sleep(self.rng.choice([0, 1, 12]))
         if self.rng.random() < 0.7:
@@ -236,8 +288,27 @@ class World:
     async def power_off(self):
         await self.kill(silent=True)
 
-    async def partition(self):
+    async def kill_in_stop(self):
+        """Kill a host while it hands its entities over."""
         host = self.choose_host()
+        self.begin_fault("kill")
+        self.dismiss(host)
+        self.tell(f"{host} stops, and is killed meanwhile")
+        with trio.move_on_after(self.rng.choice([0.005, 0.03, 0.1, 0.25])):
+            await self.sim.stop(host)
+        if host in self.sim.nodes:
+            await self.sim.crash(host)
+        await self.start_again(host)
+        await self.end_fault()
+
+    async def split_in_join(self):
+        """Cut a new host off while entities move to it."""
+        await self.join()
+        await trio.sleep(self.rng.choice([0, 0.01, 0.05]))
+        await self.partition(self.hosts[-1])
+
+    async def partition(self, host=None):
+        host = host or self.choose_host()
         self.tell(f"{host} is cut off")
         self.begin_fault("partition")
         self.sim.partition([host], ["client", *sorted({*self.sim.nodes} - {host})])
