@@ -51,6 +51,8 @@ def meter():
 
 
 async def begin(sim, meter):
+    meter.starts.clear()  # several seeds share the class
+    meter.idle, meter.period, meter.refuses = inf, 1, False
     a = await sim.start("a", entities=[meter], store="db")
     await a.entity(meter, "m").call(meter.begin)
     await trio.sleep(2.5)
