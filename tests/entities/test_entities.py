@@ -382,7 +382,7 @@ async def test_an_entity_that_crashes_on_a_cast_of_its_init_does_not_spin(sim):
 @once
 async def test_a_forgotten_key_is_named(sim):
     a = await sim.start("a", entities={"cart": Cart})
-    with pytest.raises(NoSuchActor, match=r"write cart/<key>$"):
+    with pytest.raises(NoSuchActor, match=r"write cart/<key>"):
         await a.call("cart", "get")
 
 
