@@ -240,6 +240,22 @@ async def test_a_hibernating_entity_keeps_its_timers(sim):
     assert messages(cls) == [1, 2]
 
 
+@Promise("timer-travels")
+@pytest.mark.parametrize("base", [StatefulEntity[int], DurableEntity[int]])
+@once
+async def test_timers_outlast_an_outage_of_the_store_during_their_move(sim, base):
+    cls = alarms(base)
+    ref, a = await on_a_host_that_can_leave(sim, cls, STORE)
+    await ref.call(cls.arm, 20, 1)
+    await trio.sleep(1)
+    sim.store(STORE).down()
+    await a.shutdown()
+    await trio.sleep(30)
+    sim.store(STORE).up()
+    await trio.sleep(30)
+    assert messages(cls) == [1]
+
+
 @once
 async def test_timers_wait_for_a_start_that_fails_at_first(sim):
     class Shy(alarms()):

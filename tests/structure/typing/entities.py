@@ -25,6 +25,8 @@ class Cart(Entity):
     @call
     async def add(self, item: str) -> int:
         await self.remind("expire", after=timedelta(days=1), every=60)
+        self.send_after(timedelta(seconds=15), "expire")
+        self.cancel_timer("expire")
         await self.remind("expire", at=60)  # type: ignore[arg-type]
         assert_type(await self.list_reminders(), tuple[Reminder, ...])
         return len(item)
