@@ -70,13 +70,14 @@ ON_ACTORS: Final = {
             "stop",
             "Stop an actor after it has handled its queued messages.",
             "has stopped",
-            "It works like `node.stop`: no supervisor restarts the actor, and its node "
-            "stays ready. `start` brings it back only if it is in `actors=`. The command "
+            "It works like `node.stop`: no supervisor restarts the actor, its node stays "
+            "ready, and the services that it has advertised stay on offer. "
+            "`start` brings it back only if it is in `actors=`. The command "
             f"waits until `terminate` has returned. {_WAITS}",
             Option(
                 flags=("-f", "--force"),
                 help="Interrupt a handler that runs for another second. That is a crash, "
-                "so the queued messages are lost.",
+                "so the queued messages are lost, and the actor is given up.",
             ),
             waits=True,
         ),
