@@ -1,65 +1,76 @@
 """`Keeper`: starts the entities of a kind that run without a message.
 
 These are the keys in the class's `always`, and its *tickers*: the entities that have called
-`run_every`, if the kind never goes idle and the node has a store. The store has a *mark* for
-each ticker, from its first start until it calls `exit`, or starts without ticks. So the owner
-of its key finds it, however its last host has ended.
+`run_every`, if the kind never goes idle. One host at a time is responsible for a ticker, and a
+move passes that on. A host that shuts down leaves a *mark* in the store for each ticker that no
+other host has taken. The key's next owner *claims* the mark by deleting it, and starts the entity.
+
+A running ticker has no mark, since a host that is cut off from it would start a second copy.
+So the tickers of a host that dies wait for a message.
 
 The keeper only creates the missing activations. `TimerRestarts` keeps them running.
 """
 
 from __future__ import annotations
 
-from itertools import islice
 from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.errors import Stale, StoreError
+from clusterkit.errors import Stale, StoreDown, StoreError
+from clusterkit.stalls import AwakeTimeout
 from clusterkit.store.scan import Scan
 from clusterkit.store.schema import TICKERS
 
 if TYPE_CHECKING:
-    from clusterkit.entities.activation import Activation
+    from collections.abc import Awaitable, Callable
+
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import HostedKind
 
 RECHECK: Final = 5.0
-"""Seconds until the keeper looks again if the hosts stay the same, or repeats a failed request."""
+"""Seconds until the keeper looks for missing entities again, or repeats a failed request."""
 
-SETTLE_POLL: Final = 0.5
-"""Seconds between two checks whether the other hosts have handed over their keys."""
+RESCAN: Final = 30.0
+"""Most seconds between two searches for marks. A host that this one has never met may leave some."""
 
 BATCH: Final = 200
-"""Marks that are written together."""
+"""Marks that are written or claimed together."""
 
 _MARK: Final = b"\xc3"  # the encoded `True`
 
 
 class Keeper:
-    """Starts the entities of one kind on one host that need no message."""
+    """Starts the entities of one kind on one host that need no message.
+
+    Attributes:
+        tickers: The keys of the tickers for which this host is responsible.
+    """
 
     def __init__(self, host: EntityHost, kind: HostedKind) -> None:
+        self.tickers: set[str] = set()
         self._host = host
         self._kind = kind
         # A durable entity ticks only if it always runs, and a pool starts its own workers.
-        may_tick = kind.idle == inf and not (kind.is_durable or kind.is_pool)
-        self._has_marks = may_tick and host.store.is_configured
-        self._unwritten: dict[str, bool] = {}  # whether each key shall have a mark
-        self._has_unwritten = trio.Event()
-        # No write may end during a scan, or the scan would miss that a ticker has exited.
-        self._lock = trio.Lock()
+        self._may_tick = kind.idle == inf and not (kind.is_durable or kind.is_pool)
+        self._has_marks = self._may_tick and host.store.is_configured
+        self._marks = TICKERS + kind.name
+        # Tickers that have ended since the last search. If a message has started one of
+        # them, its mark may still be there.
+        self._ended: set[str] = set()
+        self._claimed: list[str] = []  # they wait for room
+        self._lock = trio.Lock()  # a shutdown waits for the claims under way
 
     def __repr__(self) -> str:
         return f"<Keeper of {self._kind.name}>"
 
     def start(self) -> None:
         """Start the tasks that this kind needs."""
-        if self._kind.always or self._has_marks:
-            self._host.runtime.spawn(self._keep_running)
+        if self._kind.always:
+            self._host.runtime.spawn(self._keep, self._start_always)
         if self._has_marks:
-            self._host.runtime.spawn(self._keep_marks)
+            self._host.runtime.spawn(self._keep, self._start_tickers)
 
     def may_start(self, name: str) -> bool:
         """Return whether it is up to this host to start an entity without a message."""
@@ -71,87 +82,139 @@ class Keeper:
             and not host.kind_waits.stands_by(self._kind.name)
         )
 
-    async def _keep_running(self) -> None:
-        host, kind = self._host, self._kind
-        router, scanned = host.runtime.router, None
+    def note(self, key: str, *, ticks: bool) -> None:
+        """Note whether an entity on this host ticks."""
+        if ticks and self._may_tick and self._name(key) not in self._kind.always:
+            self.tickers.add(key)
+        elif key in self.tickers:
+            self.tickers.remove(key)
+            if self._has_marks:
+                self._ended.add(key)
+
+    def _name(self, key: str) -> str:
+        return f"{self._kind.name}/{key}"
+
+    async def _keep(self, start: Callable[[], Awaitable[float]]) -> None:
+        """Call `start` after each change of the hosts, and after the seconds that it returns."""
+        host, router = self._host, self._host.runtime.router
         await host.discovery.wait_until_joined()  # another host may run the keys
-        while not host.has_ended:
-            placement, pause = router.placement, RECHECK if kind.always else inf
-            for name in filter(self._is_missing, kind.always):
-                host.add(kind, name)
-            if self._has_marks and scanned is not placement:
-                if host.directory.unsettled(kind.name):  # a ticker may be on its way
-                    pause = SETTLE_POLL
-                elif await self._start_tickers():
-                    scanned = placement
-                else:
-                    pause = RECHECK
+        while host.runtime.ending is None:
+            placement = router.placement
+            pause = await start()
             if router.placement is placement:
                 with trio.move_on_after(pause):
                     await router.changed()
 
-    def _is_missing(self, name: str) -> bool:
-        return name not in self._kind.activations and self.may_start(name)
+    async def _start_always(self) -> float:
+        for name in self._kind.always:
+            if name not in self._kind.activations and self.may_start(name):
+                self._host.add(self._kind, name)
+        return RECHECK
 
-    async def _start_tickers(self) -> bool:
-        """Start the marked entities of this host; return False if some may be left."""
-        host, kind = self._host, self._kind
-        if host.outage():
-            return False
+    async def _start_tickers(self) -> float:
+        """Claim the marks of this host's keys, and start those entities."""
+        host, ended = self._host, {*self._ended}
+        if host.outage() or not self._start_claimed():
+            return RECHECK
         try:
-            async with self._lock:
-                async for key in Scan[str](host.store, TICKERS + kind.name, "", None):
-                    name = f"{kind.name}/{key}"
-                    if self._unwritten.get(key, True) and self._is_missing(name):
-                        if not host.make_room():
-                            return False
-                        ticker = host.add(kind, name)
-                        ticker.must_start = ticker.is_marked = True
+            marked = [key async for key in Scan[str](host.store, self._marks, "", None)]
+            for start in range(0, len(marked), BATCH):
+                batch = marked[start : start + BATCH]
+                own = [key for key in batch if self.may_start(self._name(key))]
+                await self._for_each(own, self._claim)
+                if not self._start_claimed():
+                    return RECHECK
         except StoreError as error:
-            host.report_postponed(kind, TICKERS + kind.name, error)
-            return False
-        return True
+            host.report_postponed(self._kind, self._marks, error)
+            return RECHECK
+        self._ended -= ended
+        return RESCAN
 
-    def mark(self, activation: Activation, *, ticks: bool) -> None:
-        """Let the store know soon whether an entity is a ticker."""
-        ticks = ticks and self._has_marks and activation.name not in self._kind.always
-        if ticks != activation.is_marked:
-            activation.is_marked = self._unwritten[activation.key] = ticks
-            self._has_unwritten.set()
-
-    async def _keep_marks(self) -> None:
-        while True:
-            await self._has_unwritten.wait()
-            self._has_unwritten = trio.Event()
-            while not await self.write_marks():  # noqa: ASYNC110 - a retry
-                await trio.sleep(RECHECK)
-
-    async def write_marks(self) -> bool:
-        """Write the changes of marks; return False if the store has failed."""
-        while self._unwritten:
-            if self._host.outage():
-                return False
-            failures: list[StoreError] = []
-            async with self._lock, trio.open_nursery() as nursery:
-                for key in islice(self._unwritten, BATCH):
-                    nursery.start_soon(self._write_mark, key, failures)
-            if failures:
-                name = TICKERS + self._kind.name
-                self._host.report_postponed(self._kind, name, failures[0])
-                return False
-        return True
-
-    async def _write_mark(self, key: str, failures: list[StoreError]) -> None:
-        store, kind = self._host.store, TICKERS + self._kind.name
-        ticks = self._unwritten[key]
-        try:
-            version, old = await store.load_encoded(kind, key)
-            if ticks != (old is not None):
-                await store.save_encoded(kind, key, version, _MARK if ticks else None)
-        except Stale:  # another host has written it, so the next batch reads it again
+    async def _claim(self, key: str) -> None:
+        store = self._host.store
+        version, mark = await store.load_encoded(self._marks, key)
+        if mark is None:
             return
+        try:
+            await store.save_encoded(self._marks, key, version, None)
+        except StoreDown as error:
+            if error.outcome == "unknown":  # no host may find the mark again
+                self._adopt(key)
+            raise
+        self._adopt(key)
+
+    def _adopt(self, key: str) -> None:
+        if key not in self.tickers and key not in self._ended:
+            self.note(key, ticks=True)
+            self._claimed.append(key)
+
+    def _start_claimed(self) -> bool:
+        """Start the entities whose marks it has claimed; return False if some have to wait."""
+        host, kind = self._host, self._kind
+        while self._claimed and host.runtime.ending is None:
+            key = self._claimed[-1]
+            activation = kind.activations.get(name := self._name(key))
+            if key in self.tickers and not (activation and activation.is_running):
+                if activation is None and not host.make_room():
+                    break
+                activation = activation or host.add(kind, name)
+                activation.must_start = True
+                activation.mailbox.wake()
+            self._claimed.pop()
+        return not self._claimed
+
+    async def leave_marks(self, patience: float, deadline: float) -> None:
+        """Mark the tickers of a host that shuts down, and log if that fails.
+
+        Args:
+            patience: It gives up if a batch takes this many seconds.
+            deadline: It gives up then, even if it still advances.
+        """
+        has_news = self.tickers or self._ended or self._lock.locked()
+        if not (self._has_marks and has_news):
+            return
+        try:
+            await self._write_marks(patience, deadline)
         except StoreError as error:
-            failures.append(error)
-        else:
-            if self._unwritten[key] == ticks:
-                del self._unwritten[key]
+            self._host.report_failure(self._kind, self._marks, error)
+
+    async def _write_marks(self, patience: float, deadline: float) -> None:
+        if outage := self._host.outage():
+            raise outage
+        timeout = AwakeTimeout(patience)
+        with timeout, trio.move_on_at(deadline):
+            async with self._lock:
+                keys = sorted(self.tickers | self._ended)
+            for start in range(0, len(keys), BATCH):
+                await self._for_each(keys[start : start + BATCH], self._write_mark)
+                timeout.restart(patience)
+            return
+        raise StoreDown("the store has not taken all marks before the shutdown's end")
+
+    async def _write_mark(self, key: str) -> None:
+        store, ticks = self._host.store, key in self.tickers
+        version, mark = await store.load_encoded(self._marks, key)
+        if ticks != (mark is not None):
+            await store.save_encoded(
+                self._marks, key, version, _MARK if ticks else None
+            )
+
+    async def _for_each(
+        self, keys: list[str], write: Callable[[str], Awaitable[None]]
+    ) -> None:
+        """Change marks together; raise the first error of the store once all have ended."""
+        failures: list[StoreError] = []
+
+        async def try_write(key: str) -> None:
+            try:
+                await write(key)
+            except Stale:  # another host has claimed or written that mark first
+                return
+            except StoreError as error:
+                failures.append(error)
+
+        async with self._lock, trio.open_nursery() as nursery:
+            for key in keys:
+                nursery.start_soon(try_write, key)
+        if failures:
+            raise failures[0]

@@ -95,6 +95,8 @@ def _cancel_starts(request: InspectionRequest) -> None:
     durables = request.host.durables if request.host else None
     if durables is not None and request.kind_name in durables.task_recoveries:
         durables.task_recoveries[request.kind_name].resumed(request.name)
+    if request.host and (keeper := request.host.keepers.get(request.kind_name)):
+        keeper.note(request.key, ticks=False)  # it may have no activation
     if (activation := request.activation) is None:
         return
     cancel_restart(activation)

@@ -68,12 +68,11 @@ async def ticks_after(meter, seconds):
 
 
 @Promise("ticker-returns")
-@pytest.mark.parametrize("end", ["stop", "crash"])
 @pytest.mark.parametrize("has_outage", [False, True])
 @once
-async def test_it_ticks_after_a_restart_of_its_only_host(sim, meter, end, has_outage):
+async def test_it_ticks_after_a_restart_of_its_only_host(sim, meter, has_outage):
     await begin(sim, meter)
-    await getattr(sim, end)("a")
+    await sim.stop("a")
     await sim.restart("a")
     if has_outage:
         sim.store("db").down()
@@ -84,12 +83,83 @@ async def test_it_ticks_after_a_restart_of_its_only_host(sim, meter, end, has_ou
 
 @Promise("ticker-returns")
 @once
-async def test_another_host_starts_it_after_the_death_of_its_own(sim, meter):
+async def test_it_ticks_after_all_hosts_have_stopped_together(sim, meter):
     a = await begin(sim, meter)
     await sim.start("b", entities=[meter], store="db", seeds=[a.address])
     assert await ticks_after(meter, 3) == 4
-    await sim.crash(a.owner("m", kind="meter").id)
-    assert await ticks_after(meter, 20) == 4
+    async with trio.open_nursery() as nursery:
+        for name in "ab":
+            nursery.start_soon(sim.stop, name)
+    await sim.restart("a")
+    assert await ticks_after(meter, 30) == 4
+
+
+@Promise("ticker-runs-once")
+@pytest.mark.parametrize("has_met", [False, True])
+@once
+async def test_a_host_that_is_cut_off_starts_no_second_copy(sim, meter, has_met):
+    a = await begin(sim, meter)
+    await sim.stop("a")
+    await sim.restart("a")  # its mark must not outlast this start
+    assert await ticks_after(meter, 25) == 4
+    if not has_met:
+        sim.partition(["a"], ["b"])
+    await sim.start("b", entities=[meter], store="db", seeds=[a.address])
+    await trio.sleep(3)
+    sim.partition(["a"], ["b"])
+    assert await ticks_after(meter, 40) == 4
+
+
+@Promise("ticker-runs-once", "ticker-returns")
+@once
+async def test_one_of_two_unmet_hosts_takes_it_from_a_third(sim, meter):
+    await begin(sim, meter)
+    sim.partition(["a"], ["b"], ["c"])
+    for name in "bc":
+        await sim.start(name, entities=[meter], store="db")
+    await trio.sleep(25)
+    await sim.stop("a")
+    assert await ticks_after(meter, 35) == 4
+
+
+@Promise("ticker-returns")
+@pytest.mark.parametrize("moves", [False, True])
+@once
+async def test_it_ticks_once_its_init_succeeds_on_the_next_host(sim, meter, moves):
+    a = await begin(sim, meter)
+    meter.refuses = True
+    if moves:
+        await sim.start("b", entities=[meter], store="db", seeds=[a.address])
+        await sim.converged()
+    await sim.stop("a")
+    if not moves:
+        await sim.start("b", entities=[meter], store="db")
+    await trio.sleep(40)
+    await sim.stop("b")
+    await sim.restart("b")
+    await trio.sleep(40)
+    meter.refuses = False
+    assert await ticks_after(meter, 12) == 4
+
+
+@once
+async def test_an_exit_before_the_search_for_marks_holds(sim, meter):
+    await begin(sim, meter)
+    await sim.stop("a")
+    b = await sim.start("b", entities=[meter], store="db", seeds=["absent@absent:1"])
+    await b.entity(meter, "m").call(meter.finish)
+    assert await ticks_after(meter, 60) == 0
+    await sim.stop("b")
+    await sim.restart("a")
+    assert await ticks_after(meter, 30) == 0
+
+
+@once
+async def test_a_shutdown_in_an_outage_logs_that_it_leaves_no_marks(sim, meter, caplog):
+    await begin(sim, meter)
+    sim.store("db").down()
+    await sim.stop("a")
+    assert "_tickers:meter" in caplog.text
 
 
 @Promise("ticker-returns")
@@ -165,7 +235,7 @@ async def test_an_ended_ticker_stays_stopped(sim, meter, end):
     await trio.sleep(20)
     sim.store("db").up()
     await trio.sleep(20)
-    await sim.crash("a")
+    await sim.stop("a")
     await sim.restart("a")
     assert await ticks_after(meter, 20) == 0
     assert meter.starts == ["m"]
@@ -173,7 +243,7 @@ async def test_an_ended_ticker_stays_stopped(sim, meter, end):
 
 @pytest.mark.parametrize(
     ("change", "value", "starts"),
-    [("idle", 60, 1), ("period", None, 2), ("refuses", True, 3)],
+    [("idle", 60, 1), ("period", None, 2)],
 )
 @once
 async def test_it_comes_to_rest_in_a_release_without_endless_ticks(
