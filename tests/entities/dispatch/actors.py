@@ -41,6 +41,8 @@ def singleton_class(schedule, history):
     front, instances = FRONTS[schedule.front][0], count()
 
     class Meter(front.StatefulEntity[int], kind="meter", always=SINGLETONS):
+        idle = 1.0  # which must not apply
+
         async def init(self) -> None:
             self.instance = next(instances)
             if self.node.name in history.loners:

@@ -86,13 +86,19 @@ class World:
         await trio.sleep(RECOVERY + max(DELAYS) + OVERTIME / 20)
         self.history.at_rest = self.history.now()
         await self.web.channels.send("news", "hello")
+        await self.occupy_all_workers()
+
+    async def occupy_all_workers(self):
+        """Give each worker a long call, from senders that know nothing of each other."""
+        senders = [*self.sim.nodes.values()]
         workers = len(self.hosts) * self.schedule.per_host
         numbers = [next(self.numbers) for _ in range(workers)]
         async with trio.open_nursery() as nursery:
             for number in numbers:
-                nursery.start_soon(self.request, self.web, number, 3.0, False)
-        busy = {run for number in numbers for run in self.history.runs[number]}
-        self.history.idle_workers = workers - len(busy)
+                sender = self.rng.choice(senders)
+                nursery.start_soon(self.request, sender, number, 5.0, False)
+            await trio.sleep(2)
+            self.history.idle_workers = sum(n not in self.history.runs for n in numbers)
 
     # Load.
 
@@ -188,7 +194,7 @@ class World:
             entities=self.classes,
             store=self.schedule.store,
             seeds=seeds,
-            disk=self.rng.random() < 0.6,
+            disk=self.rng.random() < 0.6 or not seeds,  # or it would restart alone
         )
         return host
 
