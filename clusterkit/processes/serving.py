@@ -7,7 +7,7 @@ import os
 import pickle  # noqa: TID251 - only between a process and its own child
 import socket
 import sys
-from contextlib import suppress
+import traceback
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
@@ -111,13 +111,18 @@ def serve() -> None:
     # Another process that kept the socket open would hide this one's death.
     parent.set_inheritable(False)
     keep_from_children(parent)
-    with parent, parent.makefile("rb") as incoming, suppress(EOFError, ConnectionError):
+    incoming = parent.makefile("rb")
+    try:
         program: Program = pickle.loads(_read(incoming))  # noqa: S301 - from the parent
         sys.argv = program.argv
         if program.has_django:
             import_module("django").setup()
-        while True:
-            _answer(parent, _read(incoming), program)
+        while call := _read(incoming):
+            _answer(parent, call, program)
+    except BaseException:  # noqa: BLE001 - it is printed, and the parent names the status
+        traceback.print_exc()
+    # A normal exit would wait for threads, or close the socket before there is a status.
+    os._exit(1)
 
 
 def _answer(parent: socket.socket, call: bytes, program: Program) -> None:
@@ -132,7 +137,8 @@ def _answer(parent: socket.socket, call: bytes, program: Program) -> None:
 
 
 def _read(incoming: io.BufferedReader) -> bytes:
+    """Return the next pickle, which is empty if the parent has closed the socket."""
     header = incoming.read(LENGTH.size)
     if len(header) < LENGTH.size:
-        raise EOFError
+        return b""
     return incoming.read(*LENGTH.unpack(header))

@@ -122,6 +122,8 @@ async def test_a_death_fails_only_its_own_call(tmp_path):
         await eventually(file.exists)
         with pytest.raises(ChildProcessError, match="status 9"):
             await in_process(os._exit, 9)
+        with pytest.raises(ChildProcessError, match="status 1"):
+            await in_process(work.misbehave, "panics")
         file.unlink()
 
     idle = await in_process(os.getpid)

@@ -26,6 +26,7 @@ def misbehave(how):
         "rejects": Rejected("no"),
         "has a bug": KeyError("key"),
         "exits": SystemExit(3),
+        "panics": BaseException("panic"),
         "raises what cannot arrive": TwoPartsError(1, 2),
     }[how]
 
