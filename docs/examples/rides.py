@@ -46,7 +46,7 @@ class Ride(aio.StatefulEntity[str], kind="ride"):
 
 
 class Board(aio.StatefulEntity[int], kind="board", always=["main"]):
-    def init(self) -> None:
+    async def init(self) -> None:
         self.shown = self.state
         self.run_every(0.5, self.show)
 
