@@ -135,12 +135,14 @@ class Coordination:
         so it may change the actor. If it raises, the attempt fails and the actor goes on. The
         wait in the mailbox counts towards `time_limit`. While a handler or `init` of that actor
         awaits `Job.wait`, the method runs at once. The node begins no runs while the actor is
-        paused, or after the instance has ended, as when an entity has moved or gone idle.
+        paused. Each run delays an entity's idle stop, as a call does. An unmarked method, one
+        with `concurrent=True`, and any method of a durable entity run concurrently with the
+        handlers.
 
-        An unmarked method, one with `concurrent=True`, and any method of a durable entity run
-        concurrently with the handlers, and keep running after the instance has ended. Once the
-        instance has ended, another call of `once` with the same name replaces either kind of
-        job. So call `once` in `init`.
+        **After the method's instance has ended,** the job keeps running on that old object, until
+        another call of `once` with the same name replaces it. So call `once` in `init`, and give
+        an entity `always=[...]` if the job changes its state. A marked method then begins a
+        scheduled run up to 1 s late, so that a live instance on another node goes first.
 
         **Failures.** If the node of a run crashes, another node begins the run again after up
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again

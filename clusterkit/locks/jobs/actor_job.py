@@ -1,7 +1,8 @@
 """`ActorJob`: runs a job's function from an actor's mailbox, if it is a marked method.
 
 The job's own task keeps the lock and the time limit. It queues a callback in the mailbox, passes
-a cancellation on to the method, and ends only after the method has ended.
+a cancellation on to the method, and ends only after the method has ended. An instance that
+has ended has no handlers to wait for, so the job's own task then runs the method.
 """
 
 from __future__ import annotations
@@ -64,14 +65,15 @@ class ActorJob:
     def __repr__(self) -> str:
         return f"<ActorJob {self._name}>"
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether the method's instance has ended."""
+        return self.actor.instance is not self._method.server
+
     def obstacle(self) -> str:
         """Return why the actor takes no run now; "" if it takes one."""
-        if self.actor.instance is not self._method.server:
-            return (
-                f"the actor of {self._name} has ended (call once in its init, and give an "
-                "entity always=[...], or remove the method's mark)"
-            )
-        return f"the actor of {self._name} is paused" if self.actor.paused else ""
+        is_paused = self.actor.paused and not self.has_ended
+        return f"the actor of {self._name} is paused" if is_paused else ""
 
     @contextmanager
     def awaited(self) -> Iterator[None]:
@@ -92,15 +94,17 @@ class ActorJob:
         """Run the method between two messages of its actor, and return its result.
 
         Raises:
-            ActorDown: The instance has ended before the method did.
+            ActorDown: The instance has ended during this call, and before the method did.
         """
         attempt = _Attempt(self._method, run, self._changed.unpark_all)
+        if self.has_ended:
+            await attempt.take_turn()
+            return attempt.result()
         mailbox = self.actor.mailbox
         callback = [CALLBACK, attempt.take_turn, self._method.event]
         withdraw = on_instance_end(self._method.server.init, attempt.cancel)
         try:
-            if not attempt.over.is_set():
-                mailbox.put_internal(callback)
+            mailbox.put_internal(callback)
             while not attempt.over.is_set():
                 if self._waiting_handlers and not attempt.has_begun:
                     # If the handler stops waiting, the next message must wait for the method.

@@ -55,6 +55,10 @@ LONGEST_SLEEP: Final = 60.0
 AFTER_ERROR: Final = 1.0
 """Seconds before the store is asked again after an error, or by an offline node."""
 
+HEAD_START: Final = 1.0
+"""Seconds for which the marked method of an ended instance leaves a scheduled run to other
+nodes, since its entity may live there now. It is at most half the time to the next run."""
+
 WORK_POLL: Final = 0.05
 """Seconds between two looks at work that goes on after its run was cancelled, or has ended."""
 
@@ -133,7 +137,7 @@ class JobRunner:
 
     def waits_for_caller(self) -> bool:
         """Return whether a run cannot end before the calling code does."""
-        if self._in_actor is not None and self.is_working:
+        if self._in_actor and self.is_working and not self._in_actor.has_ended:
             return is_held_up_by_caller(self._in_actor.actor)
         return self.task is trio.lowlevel.current_task()
 
@@ -238,7 +242,12 @@ class JobRunner:
             await trio.sleep(AFTER_ERROR)
 
     def _seconds_until_due(self, progress: JobProgress, now: int) -> float:
-        return (progress.next_time(self._schedule, self._timetable.since) - now) / 1e6
+        schedule = self._schedule
+        moment = progress.next_time(schedule, self._timetable.since)
+        if schedule and moment and self._in_actor and self._in_actor.has_ended:
+            gap = schedule.next_after(int(moment)) - moment
+            moment += min(HEAD_START * 1e6, gap / 2)
+        return (moment - now) / 1e6
 
     async def _attempt_under_lock(self) -> None:
         async with self._mutex as grant:

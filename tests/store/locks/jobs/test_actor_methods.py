@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 import trio
 
-from clusterkit import GenServer, StatefulEntity, aio, call, cast
+from clusterkit import Entity, GenServer, StatefulEntity, aio, call, cast
 from clusterkit.errors import JobFailed
 from clusterkit.testing import simulated
 from tests.promises import Promise
@@ -156,19 +156,81 @@ async def test_the_next_instance_takes_a_run_that_was_queued_at_a_crash(sim, kin
 
 
 @both
-@pytest.mark.parametrize("end", ["paused", "has ended"])
 @once
-async def test_a_paused_or_stopped_actor_leaves_the_runs_to_others(
-    sim, kind, end, caplog
-):
+async def test_a_paused_actor_leaves_the_runs_to_others(sim, kind, caplog):
     node, _, trail = await start(sim, kind, every=100)
-    await (done(node.pause("ledger")) if end == "paused" else node.stop("ledger"))
+    await done(node.pause("ledger"))
     await until(lambda: "job_delayed" in caplog.text, 200)
-    assert end in caplog.text
+    assert "paused" in caplog.text
     other = await sim.start("b", store="db")
     await other.start("ledger", kind, trail, every=100)
     await until(lambda: "paid" in trail, 200)
     assert trail == ["b pays 1", "paid"]
+
+
+@both
+@pytest.mark.parametrize("every", [0.5, 10])
+@once
+async def test_a_job_misses_no_run_after_its_actor_has_stopped(
+    sim, kind, every, caplog
+):
+    node, _, trail = await start(sim, kind, every=every, seconds=0.1)
+    await node.stop("ledger")
+    await until(lambda: trail.count("paid") == 5, 6 * every)
+    assert not any(event in caplog.text for event in ("job_missed", "job_failed"))
+
+
+@both
+@once
+async def test_a_job_outlives_a_crash_and_waits_for_no_successor(sim, kind):
+    class Late(kind):
+        async def init(self): ...
+
+        @call
+        async def begin(self):
+            await super().init()
+
+    _, ledger, trail = await start(sim, Late, every=10)
+    await ledger.call(Late.begin)
+    await ledger.cast(Ledger.work, 0, crashes=True)
+    await ledger.cast(Ledger.work, 100)
+    await until(lambda: trail.count("paid") == 3, 40)
+    assert trail.count("worked") == 1
+
+
+@both
+@once
+async def test_an_ended_instance_leaves_the_runs_to_a_live_one(sim, kind):
+    node, _, trail = await start(sim, kind, every=10)
+    await node.stop("ledger")
+    other = await sim.start("b", store="db")
+    await other.start("ledger", kind, trail, every=10)
+    await until(lambda: trail.count("paid") == 10, 200)
+    assert set(trail) == {"b pays 1", "paid"}
+
+
+@both
+@once
+async def test_the_job_of_an_idle_entity_goes_on(sim, kind, own_names):
+    class Report(aio.Entity if kind is AioLedger else Entity, kind="report"):
+        idle = 5
+
+        @call
+        async def begin(self):
+            await done(self.node.once("report", self.send, every=60))
+
+        @call
+        async def send(self, run):
+            await kind.sleep(1)
+            trail.append("sent")
+
+        async def terminate(self, reason):
+            trail.append("ended")
+
+    node, trail = await sim.start("a", entities=[Report], store="db"), []
+    await node.entity(Report, 1).call(Report.begin)
+    await until(lambda: len(trail) == 3, 200)
+    assert trail == ["ended", "sent", "sent"]
 
 
 @once
