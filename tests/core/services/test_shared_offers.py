@@ -109,3 +109,33 @@ async def test_a_restart_a_handler_and_a_successor_may_change_the_info(sim, kind
     await node.stop("third")
     await node.start("fourth", kind, [7])
     assert infos(node) == [7]
+
+
+@both
+@once
+async def test_actors_that_share_an_offer_restart_after_an_update(sim, kind):
+    node = await sim.start("a")
+    first = await node.start("first", kind, ["idle", "idle"])
+    await node.start("second", kind, ["idle"])
+    node.services.update("db", "busy")
+    await first.cast(Provider.crash)
+    await until(lambda: infos(node) == ["idle"])
+    node.services.update("db", "busy")
+    await node.start("third", kind, ["idle"])
+    assert infos(node) == ["idle"]
+
+
+@both
+@once
+async def test_a_provider_restarts_after_another_has_changed_its_info(sim, kind):
+    class Monitor(kind):
+        async def init(self): ...
+
+    node = await sim.start("a")
+    first = await node.start("first", kind, [1, 3])
+    monitor = await node.start("monitor", Monitor, [2])
+    await monitor.call(Provider.offer)
+    await first.cast(Provider.crash)
+    await until(lambda: infos(node) == [3])
+    with pytest.raises(ConfigError, match="'first' offers the service"):
+        await node.start("second", kind, [4])
