@@ -136,8 +136,9 @@ class KeptMessages:
                 self._runtime.spawn(self._fetch, node, channel, stamp, 0)
 
     def gather(self, subscription: ChannelSubscription, node: str) -> None:
-        """Let a sender's ordinary message, if it is the first, wait for its kept ones."""
-        if node == self._runtime.name or not subscription.note_sender(node):
+        """Let a sender's first ordinary message wait for its kept ones."""
+        subscription.note_sender(node)
+        if node == self._runtime.name:
             return
         subscription.gathering.setdefault(node, trio.Event())
         key = node, subscription.pattern
