@@ -24,7 +24,8 @@ class Message:
     Attributes:
         kind: `call`, `cast` or `stream`; or `watch`, when a process asks for a feed. A watch
             has no arguments, and its `yield` does not wait for the snapshot.
-        actor: The actor's name; `kind/key` for an entity.
+        actor: The actor's name; `kind/key` for an entity. A call to a pool leaves as `kind/`,
+            and comes in with the name of its worker, such as `kind/1`.
         event: The name of the handler or feed, as the sender gave it.
         args: The arguments. Do not change them.
         kwargs: The keyword arguments, likewise.
@@ -143,8 +144,8 @@ class Middleware:
 
         The `yield` lasts until a call is answered, a cast is queued, or the block of a
         stream ends. If this method raises before the `yield`, the sender gets the error and
-        nothing is sent. A call that follows an entity to another node is seen once for each
-        try.
+        nothing is sent. A call that follows an entity to another node, or that a pool passes
+        on, is seen once for each try.
 
         If a caller on asyncio or in a thread is cancelled, the `yield` of its call may
         raise a `ClusterError` in place of `trio.Cancelled`. The `yield` of that caller's

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio  # noqa: TID251 - workers of both kinds
+import re
 from collections import Counter
 from functools import partial
 from typing import ClassVar
@@ -12,7 +13,14 @@ import trio
 
 import clusterkit
 from clusterkit import ActorRef, Worker, aio, call, cast, feed, later
-from clusterkit.errors import ClusterError, ConfigError, NodeDown, RemoteFault
+from clusterkit.errors import (
+    CallTimeout,
+    ClusterError,
+    ConfigError,
+    NodeDown,
+    NoSuchActor,
+    RemoteFault,
+)
 from clusterkit.testing import simulated
 from tests.promises import Promise
 
@@ -376,6 +384,37 @@ async def test_a_stopping_worker_gives_its_promised_answer(sim):
         assert await outcomes(pool, Deferring, [(0,)]) == ["late"]
 
 
+@pytest.mark.parametrize("hosts", ["a", "b"])
+@once
+async def test_a_cycle_of_calls_through_a_worker_is_named(sim, hosts):
+    class Ride(clusterkit.Entity, kind="ride"):
+        @call
+        async def plan(self):
+            try:
+                await self.node.pool(Planner).within(2).call(Planner.plan)
+            except CallTimeout as error:
+                return str(error)
+
+        @call
+        def stops(self):
+            return []
+
+    class Planner(Worker, kind="planner", per_host=2):
+        @call
+        async def plan(self):
+            return await self.node.entity(Ride, 1).call(Ride.stops)
+
+    kinds = {"a": [Ride], "b": []}
+    kinds[hosts].append(Planner)
+    a = await sim.start("a", entities=kinds["a"])
+    await sim.start("b", entities=kinds["b"], seeds=[a.address])
+    await sim.converged()
+    cycle = (
+        r"cycle of calls: ride/1 calls planner/ plan, planner/\d calls ride/1 stops;"
+    )
+    assert re.search(cycle, await a.entity(Ride, 1).call(Ride.plan))
+
+
 @once
 async def test_the_reference_of_a_worker_is_its_pool(sim, router):
     pool = await cluster(sim, router, "a")
@@ -400,6 +439,8 @@ async def test_a_wrong_address_names_the_right_one(sim, router):
     ):
         with pytest.raises(ConfigError, match=r"write pool\(Router\)"):
             wrong()
+    with pytest.raises(NoSuchActor, match=r"pool\(Cls\) in a program"):
+        await node.call("router", "route", 1)
     with pytest.raises(ConfigError, match=r"write pool\(Router\)"):
         await sim.entity(router)
     with pytest.raises(ConfigError, match=r"write entity\(cls, key\)"):

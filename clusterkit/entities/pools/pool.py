@@ -64,6 +64,10 @@ class PoolActivation(PinnedActivation):
         others = [one for one in self.kind.activations.values() if one is not self]
         return typed("list[WorkerActivation]", others)
 
+    def answerers(self) -> list[WorkerActivation]:
+        """Return the workers. A call in the queue waits for none of them in particular."""
+        return self.workers()
+
     @property
     def needs_workers(self) -> bool:
         """Whether workers shall start. In a shutdown, they start only for a waiting call."""

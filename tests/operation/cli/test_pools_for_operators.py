@@ -91,7 +91,7 @@ async def test_a_call_gets_the_types_that_the_worker_declares(foo, cli, start_no
 async def test_other_commands_name_the_remedy(at_foo):
     for line in ("cast router/ route 1", "show router/", "trace router/"):
         assert "`entities router` lists" in (await at_foo(*line.split())).err
-    assert "router/ for a pool" in (await at_foo("call", "router", "route")).err
+    assert "router/ at the prompt" in (await at_foo("call", "router", "route")).err
 
 
 async def test_a_worker_that_hangs_is_ended_once(at_foo, foo, go):
