@@ -54,7 +54,8 @@ async def in_process(
         ConfigError: The child cannot import the main script safely.
 
     Cancellation:
-        Kills the child, and the processes that it has started. So does a `time_limit`.
+        Kills the child, and the processes that it has started. So does a `time_limit`. The
+        next call starts a new child, so a limit must leave time for its imports.
     """
     if not in_trio_task():
         raise ConfigError("this code does not run on trio; use aio.in_process here")
