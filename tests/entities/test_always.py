@@ -214,3 +214,9 @@ async def test_a_mixin_keeps_the_keyword_and_a_subclass_inherits_the_keys(sim):
     await trio.sleep(1)
     assert Lamp.audits is True
     assert [kind.active for kind in a.statistics().entities] == [0, 2]
+
+
+def test_a_list_in_the_body_names_the_keyword():
+    with pytest.raises(ConfigError, match=r"class keyword: class Wrong\(…, always="):
+        type("Wrong", (clusterkit.Entity,), {"always": ["main"]})
+    assert type("Lamp", (clusterkit.Entity,), {"always": ("on",)}).always == ("on",)

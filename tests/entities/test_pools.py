@@ -447,6 +447,8 @@ async def test_a_wrong_address_names_the_right_one(sim, router):
         await sim.pool(clusterkit.Entity)
     with pytest.raises(ConfigError, match="it is empty"):  # the key of an entity
         await node.call("cart/", "add")
+    with pytest.raises(ConfigError, match=r"entities=.* node\.pool\(Router\)"):
+        await node.start("router", router)
 
 
 def handler(self): ...
@@ -504,3 +506,22 @@ async def test_the_names_of_pools_keep_a_program_s_own_meaning(sim):
 def test_a_keyword_of_durable_entities_names_their_class(base, keyword):
     with pytest.raises(ConfigError, match=f"{keyword} of Cart needs a DurableEntity"):
         type("Cart", (base,), {}, kind="cart", **{keyword: ["user"]})
+
+
+def test_per_host_in_the_body_names_the_keyword():
+    with pytest.raises(ConfigError, match=r"class keyword: class Wrong\(…, per_host="):
+        type("Wrong", (Worker,), {"per_host": 7})
+    assert type("Lamp", (clusterkit.Entity,), {"per_host": 7}).per_host == 7
+
+
+@pytest.mark.parametrize(
+    ("base", "keyword", "needed"),
+    [
+        (clusterkit.GenServer, "always", "an Entity"),
+        (aio.GenServer, "per_host", "a Worker"),
+        (aio.Entity, "per_host", "a Worker"),
+    ],
+)
+def test_a_keyword_on_the_wrong_base_names_the_right_one(base, keyword, needed):
+    with pytest.raises(ConfigError, match=f"{keyword} of Wrong needs {needed}"):
+        type("Wrong", (base,), {}, **{keyword: 2})

@@ -97,7 +97,7 @@ async def test_ticks_keep_no_idle_entity_alive(sim, front):
 @pytest.mark.parametrize(
     ("base", "options", "remedy"),
     [
-        (aio.Entity, {"idle_after": None}, "set idle = math.inf"),
+        (aio.Entity, {"idle_after": None}, "set idle = math.inf.* keyword always="),
         (aio.Entity, {"period": 301}, "keep the due time in the state"),
         (aio.DurableEntity[int], {}, "is durable, .* use await self.remind"),
     ],
