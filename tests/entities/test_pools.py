@@ -451,6 +451,19 @@ async def test_a_wrong_address_names_the_right_one(sim, router):
         await node.start("router", router)
 
 
+@once
+async def test_a_worker_that_subscribes_learns_what_to_do_instead(sim):
+    class Listener(Worker, kind="listener", per_host=1):
+        def init(self):
+            self.node.channels.subscribe("maps", self.reload)
+
+        @call
+        def reload(self, name): ...
+
+    with pytest.raises(RemoteFault, match="let a GenServer on each host subscribe"):
+        await (await sim.pool(Listener)).call(Listener.reload, "Bern")
+
+
 def handler(self): ...
 
 
