@@ -1,7 +1,7 @@
 """`KeyTimers`: the one-off timers of an entity, which go wherever its state goes.
 
-A timer *belongs to the key*, unless `init` has set it or it follows from such a timer: the next
-`init` sets those again. When an instance ends in a move or a crash, the timers of its key are
+A timer *belongs to the key*, unless `init` or `terminate` has set it, it follows from such a timer,
+or its state was deleted. When an instance ends in a move or a crash, the timers of its key are
 *carried*. They wait here or in a `give`, until the next instance has run its `init`. A timer that
 this instance gets from them is *inherited*, and so is each timer that follows from it.
 
@@ -12,17 +12,18 @@ from __future__ import annotations
 
 import logging
 import weakref
-from itertools import count
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast as typed
 
 from clusterkit.actors.entity import Entity
+from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import concurrent_caller
 from clusterkit.actors.tasks.methods import is_beside_turns
+from clusterkit.entities.timer_index import KeyTimer, TimerIndex, are_equal
 from clusterkit.errors import EncodeError, MessageTooLarge
 from clusterkit.runtime.process.loop import INFO
 from clusterkit.runtime.process.mailbox import Fired, Heard
-from clusterkit.runtime.process.timers import MessageTimer
 from clusterkit.wire.messages import KIND
 from clusterkit.wire.validation import Undecodable
 from clusterkit.wire.values.members import for_method
@@ -30,12 +31,10 @@ from clusterkit.wire.values.registration import adopt_classes, annotations_in
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from clusterkit.entities.activation import Activation
     from clusterkit.entities.kind import HostedKind
-    from clusterkit.runtime.process.process import Process
-    from clusterkit.runtime.process.timers import Timers
     from clusterkit.wire.messages import Record
 
 logger = logging.getLogger("clusterkit.entities")
@@ -46,8 +45,6 @@ CHAIN: Final = 5
 SETTLE_INTERVAL: Final = 1.0
 """Seconds after which the changes of handlers that have ended are forgotten."""
 
-_numbers: Final = count()
-
 
 class Carried(NamedTuple):
     """A timer between two instances, with its message both as a value and encoded."""
@@ -56,59 +53,6 @@ class Carried(NamedTuple):
     message: Any
     data: bytes
     chain: int
-
-
-class KeyTimer(MessageTimer):
-    """A one-off timer of an entity.
-
-    Attributes:
-        message: Its payload, until it is handled or cancelled.
-        number: Orders the timers that are due at the same time.
-        owner: Lists the timer, until it is handled or cancelled.
-        bucket: Its place in that list.
-        chain: How many timers in a row may still delay the idle stop, this one included.
-            None if the timer does not belong to the key.
-        is_inherited: Whether it comes or follows from a timer of an earlier instance.
-        cancel_function: A weak reference to what `send_after` has returned.
-    """
-
-    __slots__ = (
-        "bucket",
-        "cancel_function",
-        "chain",
-        "is_inherited",
-        "message",
-        "number",
-        "owner",
-    )
-
-    def __init__(
-        self, timers: Timers, due: float, message: Any, process: Process
-    ) -> None:
-        super().__init__(timers, due, message, process)
-        self.message = message
-        self.number = next(_numbers)
-        self.owner: KeyTimers | None = None
-        self.bucket = _bucket_of(message)
-        self.chain: int | None = None
-        self.is_inherited = False
-        self.cancel_function: Callable[[], object] | None = None
-
-    @property
-    def is_held(self) -> bool:
-        """Whether the program has kept the function that cancels the timer."""
-        return self.cancel_function is not None and self.cancel_function() is not None
-
-    def cancel(self) -> None:
-        """Cancel the timer, also if its message already waits in the mailbox."""
-        super().cancel()
-        self.release()
-
-    def release(self) -> None:
-        """Let go of the message, since the timer is handled or cancelled."""
-        if self.owner is not None:
-            self.owner.remove(self)
-        self.owner = self.message = None
 
 
 class _Changes(NamedTuple):
@@ -129,18 +73,17 @@ class KeyTimers:
 
     __slots__ = (
         "_activation",
-        "_buckets",
         "_inherited",
         "_is_up_to_init",
+        "_own",
         "carried",
         "changes",
     )
 
     def __init__(self, activation: Activation) -> None:
         self._activation = activation
-        # The timers that are not handled yet, by the hashes of their messages.
-        self._buckets: dict[int | None, dict[KeyTimer, None]] = {}
-        self._inherited = 0  # how many of them are inherited
+        # The timers that are not handled yet.
+        self._own, self._inherited = TimerIndex(), TimerIndex()
         self._is_up_to_init = False  # whether this instance's `init` has set one
         self.carried: list[Carried] = []
         self.changes: dict[int, _Changes] = {}
@@ -161,13 +104,17 @@ class KeyTimers:
             self._is_up_to_init = True
         elif activation.crash is not None or activation.kind.is_pool:
             pass  # no state keeps this change
+        elif activation.state == "closing" and not (record or is_beside_turns()):
+            pass  # `terminate` may run the code of a loop, whose timer is carried already
         elif type(record) is Fired and isinstance(cause := record.timer, KeyTimer):
             timer.is_inherited = cause.is_inherited
             timer.chain = cause.chain and cause.chain - 1
         else:
             is_used = is_use(record) if record else is_beside_turns()
             timer.chain = CHAIN if is_used else 0
-            self._replace_inherited(message)
+            # This instance may know nothing of the timer that it has inherited.
+            if inherited := next(self._inherited.named(message), None):
+                self._cancel(inherited)
         self._add(timer)
         if changes := self._running_changes():
             changes.added.append(timer)
@@ -177,67 +124,74 @@ class KeyTimers:
 
     def cancel(self, message: object) -> None:
         """Cancel the timers with an equal message."""
-        self.carried = [c for c in self.carried if not _are_equal(c.message, message)]
-        for timer in [*self._named(message)]:
+        self.carried = [c for c in self.carried if not are_equal(c.message, message)]
+        for timer in [*self._own.named(message), *self._inherited.named(message)]:
             self._cancel(timer)
 
     def delays_idle_stop(self) -> bool:
         """Return whether the entity has to stay for a timer, even if it is unused."""
-        return any(timer.chain for timer in self._all())
+        return any(t.chain for index in (self._own, self._inherited) for t in index)
 
-    def remove(self, timer: KeyTimer) -> None:
-        """Forget a timer that is handled or cancelled."""
-        bucket = self._buckets[timer.bucket]
-        del bucket[timer]
-        if not bucket:
-            del self._buckets[timer.bucket]
-        self._inherited -= timer.is_inherited
+    def disown_after_commit(self) -> None:
+        """Let the present timers end with this instance, since the turn deletes their state."""
+        timers, self.carried = self._all(), []
+
+        def disown() -> None:
+            for timer in timers:
+                timer.chain = None
+
+        self._activation.after_turn(disown, lambda: None)
 
     def _add(self, timer: KeyTimer) -> None:
-        timer.owner = self
-        self._buckets.setdefault(timer.bucket, {})[timer] = None
-        self._inherited += timer.is_inherited
+        timer.owner = self._inherited if timer.is_inherited else self._own
+        timer.owner.add(timer)
 
-    def _set(self, due: float, message: Any, chain: int, *, is_inherited: bool) -> None:
+    def _set(
+        self, due: float, message: Any, chain: int | None, *, is_inherited: bool
+    ) -> None:
         timers = self._activation.runtime.timers
         timer = KeyTimer(timers, due, message, self._activation)
         timer.chain, timer.is_inherited = chain, is_inherited
         timers.add(timer)
         self._add(timer)
 
-    def _all(self) -> Iterator[KeyTimer]:
-        return (timer for bucket in self._buckets.values() for timer in bucket)
+    def _all(self) -> list[KeyTimer]:
+        """Return the timers that wait, in the order in which they fire."""
+        timers = *self._own, *self._inherited
+        waiting = (timer for timer in timers if not self._is_being_handled(timer))
+        return sorted(waiting, key=attrgetter("due", "number"))
 
-    def _named(self, message: object) -> Iterator[KeyTimer]:
-        bucket = self._buckets.get(_bucket_of(message), ())
-        return (timer for timer in bucket if _are_equal(timer.message, message))
-
-    def _replace_inherited(self, message: object) -> None:
-        """Cancel an inherited timer that a new instance, which knows nothing of it, sets again."""
-        if self._inherited:
-            equal = (timer for timer in self._named(message) if timer.is_inherited)
-            if old := next(equal, None):
-                self._cancel(old)
-
-    # Changes that a crash undoes.
+    # Changes that a crash or a rollback undoes.
 
     def undo(self, record: Record | None) -> None:
         """Undo what a message's handler and the current one have set and cancelled."""
         current = self._activation.current
         for one in (record, current and current[0]):
             if changes := self.changes.get(id(one)):
-                added = set(changes.added)
-                for timer in added:
+                for timer in changes.added:
                     timer.cancel()
-                for timer, message in changes.cancelled:
-                    if timer.chain is not None and timer not in added:
-                        due, is_inherited = timer.due, timer.is_inherited
-                        self._set(due, message, timer.chain, is_inherited=is_inherited)
-                changes.cancelled.clear()
+                self._restore(changes)
+
+    def _restore(self, changes: _Changes) -> None:
+        """Bring back the timers that a handler has cancelled, unless it has set equal ones."""
+        added = TimerIndex()
+        for timer in changes.added:
+            if timer.owner is not None:
+                added.add(timer)
+        its_own = set(changes.added)
+        for timer, message in changes.cancelled:
+            if timer not in its_own and not any(added.named(message)):
+                due, is_inherited = timer.due, timer.is_inherited
+                self._set(due, message, timer.chain, is_inherited=is_inherited)
+        changes.cancelled.clear()
 
     def _cancel(self, timer: KeyTimer) -> None:
+        activation = self._activation
         may_return = not (timer.is_held or self._is_being_handled(timer))
         if may_return and (changes := self._running_changes()):
+            has_turn = activation.kind.is_durable and activation.calling_turn()
+            if has_turn and not changes.cancelled:
+                activation.after_turn(lambda: None, partial(self._restore, changes))
             changes.cancelled.append((timer, timer.message))
         timer.cancel()
 
@@ -285,53 +239,54 @@ class KeyTimers:
         if reason == "normal":
             self.carried = []
         elif is_void or is_edited or reason == "idle":
-            self._report(len(self._collect()), f"the entity has stopped ({reason})")
+            self._report(len(self._of_key()), f"the entity has stopped ({reason})")
         elif activation.crash is None or activation.kind.has_state:
             self.carry()
-        self._collect()  # the others end with the value
         self._is_up_to_init = False
+
+    def cancel_all(self) -> None:
+        """Cancel the timers of this instance, also those that wait in the mailbox."""
+        for timer in self._all():
+            timer.cancel()
 
     def carry(self) -> None:
         """End the timers of this instance, and keep those of the key for the next one."""
         codec = self._activation.runtime.kernel.codec
-        for timer, message, chain in self._collect():
+        for timer, chain in self._of_key():
             _adopt_classes_of(self._activation.kind)
             if timer.is_held:
                 self._report(1, "its cancel function cannot move; use cancel_timer")
                 continue
             try:
-                data = encode_value(codec, message)
+                data = encode_value(codec, timer.message)
             except (EncodeError, MessageTooLarge) as error:
-                self._report(1, str(error))
+                self._report_message("sent", str(error))
             else:
                 self._keep(timer.due, data, chain)
+        self.cancel_all()
 
-    def _collect(self) -> list[tuple[KeyTimer, Any, int]]:
-        """Cancel the waiting timers; return those of the key, with message and `chain`."""
-        found = []
-        for timer in sorted(self._all(), key=attrgetter("due", "number")):
-            if not self._is_being_handled(timer):
-                if timer.chain is not None:
-                    found.append((timer, timer.message, timer.chain))
-                timer.cancel()
-        return found
+    def _of_key(self) -> list[tuple[KeyTimer, int]]:
+        """Return the waiting timers that belong to the key, each with its `chain`."""
+        return [(t, t.chain) for t in self._all() if t.chain is not None]
 
     def _keep(self, due: float, data: bytes, chain: int) -> None:
         cls = self._activation.kind.cls
         message = decode_value(self._activation.runtime.kernel.codec, data)
         if isinstance(message, Undecodable):
-            self._report(1, f"its message cannot be read: {message.reason}")
+            self._report_message("read", message.reason)
         else:
             message = for_method(cls.handle_info, message, cls)
             self.carried.append(Carried(due, message, data, chain))
 
     def resume(self) -> None:
         """Give the carried timers to the instance that runs, unless it has set them itself."""
-        carried, replacing = self.take(), set[KeyTimer]()
-        for due, message, _, chain in carried:
-            own = (t for t in self._named(message) if not t.is_inherited)
-            if timer := next((t for t in own if t not in replacing), None):
-                replacing.add(timer)
+        unmatched = TimerIndex()
+        for own in self._all() if self.carried else ():
+            if not own.is_inherited:
+                unmatched.add(own)
+        for due, message, _, chain in self.take():
+            if timer := next(unmatched.named(message), None):
+                unmatched.remove(timer)
                 timer.chain = max(chain, timer.chain or 0)
             elif self._is_up_to_init:  # perhaps for the same purpose
                 self._report(1, "init sets timers, so it must set this one, too")
@@ -357,7 +312,8 @@ class KeyTimers:
 
     def abandon(self) -> None:
         """Report all timers of the key, since its host ends."""
-        self._report(len(self._collect()) + len(self.take()), "its host has shut down")
+        self._report(len(self._of_key()) + len(self.take()), "its host has shut down")
+        self.cancel_all()
 
     def unpack(self, packed: list[Any]) -> None:
         """Take in the timers of a `give`."""
@@ -365,6 +321,11 @@ class KeyTimers:
         now = self._activation.runtime.now()
         for seconds, data, chain, *_ in packed:
             self._keep(now + seconds, data, chain)
+
+    def _report_message(self, verb: str, why: str) -> None:
+        """Report a bad message. `why` may quote a part of it, such as the key of a dict."""
+        detail = "" if is_secret(self._activation.kind.cls, None) else f": {why}"
+        self._report(1, f"its message cannot be {verb}{detail}")
 
     def _report(self, n: int, why: str) -> None:
         report_dropped(self._activation, n, why)
@@ -390,17 +351,3 @@ def _adopt_classes_of(kind: HostedKind) -> None:
         kind.has_timer_classes = True
         owner = next(base for base in kind.cls.__mro__ if "handle_info" in vars(base))
         adopt_classes(annotations_in(kind.cls.handle_info, owner))
-
-
-def _bucket_of(message: object) -> int | None:
-    try:
-        return hash(message)
-    except TypeError:
-        return None
-
-
-def _are_equal(one: object, other: object) -> bool:
-    try:
-        return one is other or bool(one == other)
-    except (TypeError, ValueError, RuntimeError):  # an array has no truth value
-        return False

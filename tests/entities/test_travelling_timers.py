@@ -7,11 +7,21 @@ from dataclasses import dataclass
 from enum import StrEnum
 from math import inf, nan
 from typing import ClassVar
+from unittest.mock import patch
 
 import pytest
 import trio
 
-from clusterkit import Config, DurableEntity, Entity, StatefulEntity, aio, call, cast
+from clusterkit import (
+    Config,
+    DurableEntity,
+    Entity,
+    Rejected,
+    StatefulEntity,
+    aio,
+    call,
+    cast,
+)
 from clusterkit.entities.handover.protocol import Transfer, read_transfer
 from clusterkit.entities.hibernation import INTERVAL
 from clusterkit.errors import RemoteFault
@@ -498,6 +508,127 @@ async def test_timers_end_quietly_with_the_value(sim, end, caplog):
     await trio.sleep(20)
     assert not cls.rung
     assert not dropped(caplog)
+
+
+@Promise("timer-travels")
+@once
+async def test_a_rejected_turn_loses_no_timer_and_doubles_none(sim):
+    class Strict(alarms(DurableEntity[int])):
+        @call
+        def refuse(self, old, new):
+            self.cancel_timer(old)
+            self.send_after(20, new)
+            raise Rejected("on purpose")
+
+    ref = (await sim.start("a", entities=[Strict], store=STORE)).entity(Strict, "k")
+    for number in 1, 2:
+        await ref.call(Strict.arm, 10, number)
+    for old, new in (1, 1), (2, 3):
+        with pytest.raises(Rejected):
+            await ref.call(Strict.refuse, old, new)
+    await trio.sleep(30)
+    assert messages(Strict) == [2, 1, 3]
+
+
+@Promise("timer-of-init-stays")
+@pytest.mark.parametrize("is_rejected", [False, True])
+@once
+async def test_the_timers_of_a_deleted_state_do_not_travel(sim, is_rejected, caplog):
+    class Brief(alarms(DurableEntity[int])):
+        @call
+        def clear(self):
+            self.delete()
+            if is_rejected:
+                raise Rejected("on purpose")
+            self.send_after(20, 2)
+
+    ref, a = await on_a_host_that_can_leave(sim, Brief, STORE)
+    await ref.call(Brief.arm, 20, 1)
+    with suppress(Rejected):
+        await ref.call(Brief.clear)
+    await a.shutdown()
+    await trio.sleep(30)
+    assert messages(Brief) == [1 if is_rejected else 2]
+    assert not dropped(caplog)
+
+
+@once
+async def test_an_erased_entity_leaves_no_timer_to_its_successor(sim):
+    class Stuck(alarms()):
+        @cast
+        async def hang(self):
+            await trio.sleep_forever()
+
+        @cast
+        def arm_anew(self):
+            self.send_after(20, 2)
+
+    node = await sim.start("a", entities=[Stuck], store=STORE)
+    ref = node.entity(Stuck, "k")
+    await ref.call(Stuck.arm, 20, 1)
+    await ref.cast(Stuck.hang)
+    await ref.cast(Stuck.arm_anew)
+    await trio.sleep(0.1)
+    await node.erase(Stuck, "k")
+    await trio.sleep(30)
+    assert messages(Stuck) == [2]
+
+
+@Promise("timer-of-init-stays")
+@once
+async def test_a_loop_whose_code_runs_in_terminate_too_stays_single(sim):
+    class Flusher(alarms()):
+        def handle_info(self, message):
+            self.note(message)
+            self.send_after(1, message)
+
+        def terminate(self, reason):
+            self.handle_info("flush")
+
+    ref, a = await on_a_host_that_can_leave(sim, Flusher)
+    await ref.call(Flusher.arm, 1, "flush")
+    await a.shutdown()
+    Flusher.rung.clear()
+    await trio.sleep(10)
+    assert len(Flusher.rung) in (10, 11)
+
+
+@once
+async def test_the_log_quotes_no_message_of_a_secret_class(sim, caplog):
+    class Vault(alarms()):
+        __clusterkit_secret__ = True
+
+        @call
+        def keep(self):
+            self.send_after(10, {"hunter2": object()})
+
+    ref, a = await on_a_host_that_can_leave(sim, Vault)
+    await ref.call(Vault.keep)
+    await a.shutdown()
+    assert "cannot be sent" in dropped(caplog)
+    assert "hunter2" not in caplog.text
+
+
+@pytest.mark.parametrize("is_set_by_init", [False, True])
+@once
+async def test_a_move_compares_each_unhashable_message_once(sim, is_set_by_init):
+    class Many(alarms()):
+        def init(self):
+            if is_set_by_init and self.state:
+                self.arm_all()
+
+        @call
+        def arm_all(self):
+            self.state = 1
+            for times in range(50):
+                self.send_after(10, Ring(times))
+
+    ref, a = await on_a_host_that_can_leave(sim, Many)
+    await ref.call(Many.arm_all)
+    with patch.object(Ring, "__eq__", autospec=True, side_effect=Ring.__eq__) as equal:
+        await a.shutdown()
+        await trio.sleep(20)
+    assert equal.call_count <= len(Many.rung) == 50
 
 
 def test_a_transfer_may_lack_timers_and_ignores_damaged_ones():
