@@ -66,7 +66,8 @@ def _nothing(_: None) -> None:
 class AioSimulation:
     """A simulated cluster; the argument of a simulated test on asyncio.
 
-    It has the methods of `ClusterSimulation`, except `crash_host`. But `start`, `restart` and
+    It has the methods of `ClusterSimulation`, except `crash_host`, `platform` and `running`.
+    So it runs no client; `start` a node without actors in its place. `start`, `restart` and
     `nodes` return `AioNode`s, and `converged` raises `TimeoutError`. If you cancel a method,
     its work is cancelled, too.
 

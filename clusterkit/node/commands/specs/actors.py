@@ -76,8 +76,10 @@ ON_ACTORS: Final = {
             f"waits until `terminate` has returned. {_WAITS}",
             Option(
                 flags=("-f", "--force"),
-                help="Interrupt a handler that runs for another second. That is a crash, "
-                "so the queued messages are lost, and the actor is given up.",
+                help="Interrupt a handler that runs for another second, or an `init` "
+                "or `terminate` that runs for another `drain_timeout`, by default 10 s. "
+                "That is a crash, so the queued messages are lost, the actor is given up, "
+                "and its services go down.",
             ),
             waits=True,
         ),
