@@ -29,9 +29,9 @@ async def end(request: InspectionRequest) -> dict[str, Any]:
 
     Returns:
         `node`; `ended`, which is False if it did not run; and `handler`, the one that was
-        interrupted, or None.
+        interrupted, or None. A worker or a key in `always` also has `restarts`.
     """
-    request.hosted_kind()
+    kind = request.hosted_kind()
     async with start_blocked(request):
         activation, handler = request.activation, None
         is_running = activation is not None and activation.is_running
@@ -40,7 +40,10 @@ async def end(request: InspectionRequest) -> dict[str, Any]:
                 handler = await stop(activation, request.requester.name)
             finally:  # it will end, even if this request times out first
                 request.log_change("entity_ended", handler=handler)
-    return {"node": request.runtime.name, "ended": is_running, "handler": handler}
+    result = {"node": request.runtime.name, "ended": is_running, "handler": handler}
+    if kind.is_pool or request.name in kind.always:
+        result["restarts"] = True
+    return result
 
 
 async def stop(activation: Activation, by: str) -> str | None:

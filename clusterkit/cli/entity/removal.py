@@ -43,8 +43,8 @@ async def end(invocation: Invocation) -> None:
     text = f"{name} does not run"
     if result["ended"]:
         where = f" in {result['handler']}" if result["handler"] else ""
-        text = (
-            f"{name} is ended{where} on {result['node']}; its next message starts it "
-            "again, and any durable tasks go on by themselves"
-        )
+        then = "its next message starts it again, and any durable tasks go on by themselves"
+        if result.get("restarts"):
+            then = "it starts again by itself"
+        text = f"{name} is ended{where} on {result['node']}; {then}"
     invocation.report({"entity": name, **result}, text)

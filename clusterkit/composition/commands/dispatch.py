@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.inspection.requester import USER, Requester
 from clusterkit.inspection.sender import ask
 from clusterkit.node.commands.dispatcher import Forbidden
+from clusterkit.node.commands.entities import check_no_node
 from clusterkit.runtime.addressing import parse_target
 
 if TYPE_CHECKING:
@@ -34,6 +35,8 @@ async def run(name: str, server: GenServer, values: dict[str, Any]) -> Any:
         return await ask(runtime, name, actor, requester=tool, node=at, timeout=timeout)
     module = import_module(f"clusterkit.composition.commands.{name}")  # each is large
     if name == "entity":
+        if values.get("action") == "end":
+            await check_no_node(runtime, str(values.get("name")))
         return await module.run_entity(runtime, node.store, tool, values)
     listing = getattr(module, f"{name.title()}Command")
     return await listing(node, runtime, tool, values).run()

@@ -18,7 +18,7 @@ _LINE: Final = 60
 
 _TONES: Final = {
     "good": "alive done running up member_up member_back link_up service_up master_up",
-    "warn": "suspect paused restarting waiting connecting member_suspect link_down "
+    "warn": "suspect paused restarting waiting stopping connecting member_suspect link_down "
     "actor_restarted actor_waits dropped refused undelivered busy service_down "
     "queued retrying slow unknown",
     "bad": "dead down given_up member_down actor_gave_up link_given_up entity_lost "

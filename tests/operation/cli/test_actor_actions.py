@@ -105,6 +105,9 @@ async def test_refusals_are_alike_on_each_node(at_foo, host):
         ("start", "extra", "noproc", "which are: counter, once"),
         ("start", "once", ConfigError.code, "give its class"),
         ("stop", "extra", "noproc", "it has stopped"),
+        ("restart", "once", "noproc", f"`start once@{host.name}`"),
+        ("pause", "once", "noproc", f"`start once@{host.name}`"),
+        ("resume", "once", "noproc", f"`start once@{host.name}`"),
         ("stop", "command", ConfigError.code, "belongs to the node itself"),
         ("pause", "cart/a", ConfigError.code, "entities start and end by themselves"),
     ]:
@@ -198,6 +201,7 @@ def test_an_action_that_is_not_done_says_so(loop, via):
         await b.cast("w", "hang")
         with pytest.raises(CallTimeout, match=r"not stopped yet.* waits at .*--force"):
             await act("stop")
+        assert [x.state for x in b.statistics().actors if x.name == "w"] == ["stopping"]
         with pytest.raises(ConfigError, match="it is stopping"):
             await act("start")
         assert (await act("force_stop"))["state"] == "stopped"
@@ -205,8 +209,9 @@ def test_an_action_that_is_not_done_says_so(loop, via):
             await act("start")
         with pytest.raises(CallTimeout, match="not started yet: its init waits at"):
             await act("start")
-        with pytest.raises(ConfigError, match="about to start"):
-            await act("start")
+        for action in "start", "restart":
+            with pytest.raises(ConfigError, match="about to start; `stop --force`"):
+                await act(action)
         await until(lambda: not b._runtime.local("w").is_in_init)
         assert not (await act("start"))["changed"]
         await act("stop")
@@ -215,6 +220,32 @@ def test_an_action_that_is_not_done_says_so(loop, via):
         assert (await act("force_stop"))["state"] == "stopped"
 
     simulate(main)
+
+
+@pytest.mark.parametrize(
+    ("intensity", "outcome"),
+    [((0, 5.0), "stopped instead"), ((0, 5.0, 30.0), "tries again after a pause")],
+)
+def test_a_restart_gives_the_error_of_init(intensity, outcome):
+    cls = slow_on(trio, [0, OSError("no disk"), 0])
+    cls.intensity = intensity
+
+    async def main(sim):
+        [a] = await form(sim, "a", actors={"w": cls})
+        with pytest.raises(ActorDown, match=f"{outcome}: OSError: no disk"):
+            await overview_of(a).act("restart", "a", "w", by="ann")
+
+    simulate(main)
+
+
+async def test_actors_shows_one_that_is_stopping(at_foo, bar):
+    began, go = trio.Event(), trio.Event()
+    await bar.cast("counter", "wait", began.set, go.wait)
+    await began.wait()
+    bar._runtime.local("counter").request_stop()
+    rows = (await at_foo("actors", "bar")).data
+    go.set()
+    assert [row["state"] for row in rows if row["name"] == "counter"] == ["stopping"]
 
 
 def test_a_restart_does_not_swallow_a_pause():

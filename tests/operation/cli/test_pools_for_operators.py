@@ -10,7 +10,7 @@ from itertools import product
 import pytest
 import trio
 
-from clusterkit import Worker, call, web
+from clusterkit import Entity, Worker, call, web
 from clusterkit.cli.prompt.completion import NameSnapshot, offers
 from clusterkit.errors import ClusterError
 from clusterkit.metrics import Metrics
@@ -92,6 +92,36 @@ async def test_other_commands_name_the_remedy(at_foo):
     for line in ("cast router/ route 1", "show router/", "trace router/"):
         assert "`entities router` lists" in (await at_foo(*line.split())).err
     assert "router/ at the prompt" in (await at_foo("call", "router", "route")).err
+
+
+async def test_advice_names_forms_that_the_command_takes(at_foo):
+    for line, remedy in [
+        ("entity end router/2@bar", "connect to bar, and write router/2"),
+        ("show router/2@bar", "connect to bar, and write router/2"),
+        ("call router/@foo route 1", "chooses the node itself; write router/"),
+        ("restart router@foo", "`entity end router/KEY`"),
+        ("stop router", "`entity end router/KEY`"),
+    ]:
+        assert remedy in (await at_foo(*line.split())).err
+    assert len((await at_foo("entities", "router/")).data["keys"]) == 3
+
+
+async def test_end_says_what_comes_back_by_itself(start_node, cli, go):
+    class Board(Entity, kind="board", always=["main"]):
+        @call
+        def ping(self): ...
+
+    async with start_node("bar", entities=[Board, partial(Router, go)]) as bar:
+        await bar.pool(Router).call(Router.route, Point(1))
+        for key in "main", "2@bar":
+            await bar.entity(Board, key).call(Board.ping)
+        for name, then in [
+            ("router/1", "it starts again by itself"),
+            ("board/main", "it starts again by itself"),
+            ("board/2@bar", "its next message starts it again"),
+        ]:
+            ran = await cli("-p", bar.port, "entity", "end", name, terminal=True)
+            assert then in ran.out
 
 
 async def test_a_worker_that_hangs_is_ended_once(at_foo, foo, go):
