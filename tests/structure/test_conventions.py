@@ -59,6 +59,12 @@ def test_every_module_has_a_docstring():
     assert [name_of(module) for module in MODULES if not has_docstring(module)] == []
 
 
+def test_no_docstring_has_a_markdown_fence():
+    """Sphinx cannot read one. An example is an indented block."""
+    fence = re.compile(r"^ +```", re.MULTILINE)
+    assert [name_of(module) for module in MODULES if fence.search(source(module))] == []
+
+
 def caught(handler):
     """Return the exceptions that an `except` catches, by name; "" for a bare one."""
     if handler.type is None:
