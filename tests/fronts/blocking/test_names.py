@@ -121,7 +121,7 @@ def classes(front, *modules):
 AIO = classes("Aio", aio, aio_parts, aio_locks, aio_store)
 BLOCKING = classes("Blocking", blocking, blocking_parts, blocking_locks, blocking_store)
 BLOCKING_ONLY = {"Ref", "IdempotentRef", "Subscription"}  # asyncio uses those of trio
-NOT_AWAITED = {"ref", "entity", "proxy", "events", "stream"}
+NOT_AWAITED = {"ref", "entity", "pool", "proxy", "events", "stream"}
 NOT_AWAITED |= {"lock", "semaphore", "table", "find_all"}
 ITERATORS = {"Store.keys", "Table.keys", "Table.values", "Table.items"}
 RETURN_A_COROUTINE = {"call", "cast"}  # so that they raise at once without a loop
