@@ -125,7 +125,7 @@ async def test_one_of_two_unmet_hosts_takes_it_from_a_third(sim, meter):
 @Promise("ticker-returns")
 @pytest.mark.parametrize("moves", [False, True])
 @once
-async def test_it_ticks_once_its_init_succeeds_on_the_next_host(sim, meter, moves):
+async def test_it_rests_after_a_failed_init_until_the_next_deploy(sim, meter, moves):
     a = await begin(sim, meter)
     meter.refuses = True
     if moves:
@@ -135,11 +135,13 @@ async def test_it_ticks_once_its_init_succeeds_on_the_next_host(sim, meter, move
     if not moves:
         await sim.start("b", entities=[meter], store="db")
     await trio.sleep(40)
+    starts = len(meter.starts)
+    await trio.sleep(120)
+    assert 1 < starts == len(meter.starts)  # it has tried, and rests
     await sim.stop("b")
-    await sim.restart("b")
-    await trio.sleep(40)
     meter.refuses = False
-    assert await ticks_after(meter, 12) == 4
+    await sim.restart("b")
+    assert await ticks_after(meter, 40) == 4
 
 
 @once
