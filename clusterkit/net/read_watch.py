@@ -38,8 +38,9 @@ class ReadWatch:
     nothing else until the socket is closed, after `trio.lowlevel.notify_closing`.
 
     Attributes:
-        is_armed: Whether epoll watches the socket. trio's own waits for it undo that. So
-            whoever begins one must clear this, and must not `wait` until that has ended.
+        is_armed: Whether epoll watches the socket. trio's `wait_readable` and `wait_writable`
+            end that watch. So clear `is_armed` before you call either of them, and call
+            `wait` only after they have returned.
     """
 
     __slots__ = ("_descriptor", "_io", "_request", "_task", "_waiters", "is_armed")

@@ -205,7 +205,7 @@ async def test_a_shutdown_does_not_run_the_steps_that_wait(sim, hosts):
         await trio.sleep(0.01)
     began = len(shop.ran)
     await sim.stop(last := "ab"[hosts - 1])
-    assert len(shop.ran) - began < 35  # about 40 wait on each of two hosts
+    assert len(shop.ran) - began <= 30
     await sim.restart(last)
     while len(shop.ran) < 100:
         await trio.sleep(1)

@@ -58,7 +58,7 @@ def until_deleted(file):
 
 
 def hold_the_gil(file):
-    """Start a program, and never return from C code."""
+    """Start a program that runs until it is killed, and never return from C code."""
     program = subprocess.Popen([sys.executable, "-ISc", "import time; time.sleep(600)"])
     announce(file, os.getpid(), program.pid)
     sum(range(10**18))
