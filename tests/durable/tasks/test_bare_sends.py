@@ -13,6 +13,7 @@ from clusterkit import DurableEntity, Rejected, aio, call, saga
 from clusterkit.durable.answers.expiry import add_index, prune
 from clusterkit.wire.durable_call import unwrap
 from tests.durable.answers.shops import prune_now
+from tests.durable.kept_stores import until_rows
 from tests.durable.tasks.sagas import DAY, STORE, Saga, on_both_loops, once
 from tests.fronts.aio.running import HERE, on_asyncio
 from tests.promises import Promise
@@ -283,6 +284,10 @@ class Greeter(aio.DurableEntity[None], kind="greeter"):
 @Promise("bare-message-once")
 @on_asyncio
 async def test_a_restart_repeats_no_message_of_a_thread(store_url, monkeypatch):
+    async def until_posts_are_handled():
+        async with node_with(store_url, "reader") as reader:
+            await until_rows(reader, 0, "select 1 from ck_post")
+
     monkeypatch.setattr(Greeter, "arrivals", asyncio.Queue(), raising=False)
     options = {"entities": [Greeter, Pinboard], "store": store_url}
     for is_first in True, False:
@@ -290,6 +295,7 @@ async def test_a_restart_repeats_no_message_of_a_thread(store_url, monkeypatch):
             if is_first:
                 await node.entity(Greeter, 1).post(Greeter.greet)
             await asyncio.wait_for(Greeter.arrivals.get(), 30)
+            await asyncio.to_thread(trio.run, until_posts_are_handled)
             texts = await node.entity(Pinboard, 1).call(Pinboard.texts)
             assert sorted(texts) == ["call", "loop", "post", "proxy"]
 
