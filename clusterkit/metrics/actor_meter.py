@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.cluster.event_bus import Events
 from clusterkit.events import ActorGaveUp, ActorRestarted, Event
 from clusterkit.metrics.series import OTHER
+from clusterkit.runtime.process.waiting_messages import mailbox_length
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -59,7 +60,7 @@ class ActorMeter(Events[Event]):
             busy = [process.mailbox for process in group if process.mailbox.queue]
             fullest = max((len(m.queue) / max(m.mark, 1) for m in busy), default=0)
             yield "actors", (name,), len(group)
-            yield "mailbox_messages", (name,), sum(len(m.queue) for m in busy)
+            yield "mailbox_messages", (name,), sum(map(mailbox_length, group))
             yield "mailbox_fullest_ratio", (name,), fullest
             yield "actor_restarts_total", (name,), counts[ActorRestarted]
             yield "actors_given_up_total", (name,), counts[ActorGaveUp]

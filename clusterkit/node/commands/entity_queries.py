@@ -12,6 +12,7 @@ from clusterkit.node.commands.rows import MAX_HANDLERS
 from clusterkit.node.commands.specs.table import MAX_KEYS
 from clusterkit.node.overview.serialization import to_plain
 from clusterkit.runtime.faults import to_fault
+from clusterkit.runtime.process.waiting_messages import mailbox_length
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -74,12 +75,12 @@ def runs_here(kinds: Mapping[str, HostedKind], name: str) -> bool:
 def _keys(kind: HostedKind, limit: int) -> list[dict[str, Any]]:
     queue = f"{kind.name}/"  # of a pool; it is no worker
     keyed = (a for a in kind.activations.values() if a.name != queue)
-    first = nsmallest(limit, keyed, key=lambda a: (-len(a.mailbox.queue), a.name))
+    first = nsmallest(limit, keyed, key=lambda a: (-mailbox_length(a), a.name))
     return [
         {
             "key": activation.name.partition("/")[2],
             "state": activation.shown_state,
-            "mailbox": len(activation.mailbox.queue),
+            "mailbox": mailbox_length(activation),
         }
         for activation in first
     ]

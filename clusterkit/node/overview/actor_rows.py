@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.cluster.reserved_names import OWN
 from clusterkit.node.overview.snapshot import ActorRow, Crash, TaskRow
 from clusterkit.runtime.faults import text_of
+from clusterkit.runtime.process.waiting_messages import mailbox_length
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -39,7 +40,7 @@ class ActorCounts:
         named = self.processes.items()
         self.handled = {name: kind.handled for name, kind in self.kinds.items()}
         self.handled |= {name: p.handled for name, p in named}
-        self.queued = {n: len(p.mailbox.queue) for n, p in named if p.mailbox.queue}
+        self.queued = {n: length for n, p in named if (length := mailbox_length(p))}
         self.queued |= {
             n: kind.mailbox for n, kind in self.kinds.items() if kind.mailbox
         }

@@ -7,6 +7,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.middleware import Middleware
+from clusterkit.cluster.reserved_names import INSPECT
 from clusterkit.runtime.process.crash_history import group_of
 
 if TYPE_CHECKING:
@@ -22,9 +23,15 @@ the time."""
 FIRST_PERIOD: Final = 1.0
 """Seconds that the first reading covers. It knows only the running handlers."""
 
+_INSPECTION: Final = f"{INSPECT}:"
+
 
 class HandlerTimes(Middleware):
-    """Measures the time in the handlers of each actor. Streams last too long to count."""
+    """Measures the time in the handlers of each actor.
+
+    Streams last too long to count. An operator's request, such as the dashboard's own, passes
+    middleware but runs no handler.
+    """
 
     sampled = True
 
@@ -41,7 +48,7 @@ class HandlerTimes(Middleware):
 
     def incoming(self, message: Message) -> Iterator[None]:
         """Time a handler."""
-        if message.kind in ("stream", "watch"):
+        if message.kind in ("stream", "watch") or message.event.startswith(_INSPECTION):
             return
         began = self._now()
         try:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.node.overview.snapshot import EntityRow
 from clusterkit.runtime.process.crash_history import group_of
 from clusterkit.runtime.process.handler_ages import handler_ages
+from clusterkit.runtime.process.waiting_messages import mailbox_length
 
 if TYPE_CHECKING:
     from clusterkit.runtime.registry import Registry
@@ -30,13 +31,13 @@ class Workload:
         self._entities: dict[str, list[EntityRow]] = defaultdict(list)
         for name, p in registry.table.items():
             if (p.current or p.mailbox.load or p.mailbox.queue) and name == p.name:
-                ages, group, queued = handler_ages(p), group_of(name), p.mailbox.queue
+                ages, group, queued = handler_ages(p), group_of(name), mailbox_length(p)
                 if ages:
                     self.ages.setdefault(group, []).extend(ages)
                 has_key = bool(name.partition("/")[2])  # unlike the queue of a pool
                 if has_key and (ages or queued):
                     age = max(ages, default=None)
-                    row = EntityRow(name=name, mailbox=len(queued), handler_age=age)
+                    row = EntityRow(name=name, mailbox=queued, handler_age=age)
                     self._entities[group].append(row)
 
     def busiest_entities(self, most: int) -> tuple[EntityRow, ...]:

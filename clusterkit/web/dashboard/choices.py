@@ -86,8 +86,11 @@ class Choices:
 
     @property
     def key_prefix(self) -> str:
-        """`prefix` without a leading `kind/`, so that one can paste the name of an entity."""
-        return self.prefix.removeprefix(f"{self.entities}/")
+        """`prefix` without a leading `kind/`, so that one can paste the name of an entity.
+
+        It is empty beside a query, which replaces the search by key.
+        """
+        return "" if self.where else self.prefix.removeprefix(f"{self.entities}/")
 
     @property
     def ring_key(self) -> str:

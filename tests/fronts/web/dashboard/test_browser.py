@@ -262,7 +262,7 @@ def test_an_operator_acts_on_another_node_after_a_confirmation(page):
         page.goto(f"{url}/ui")
         page.fill("#key", "alice")
         page.select_option("#kind", "cart")
-        expect(page.locator("#owner")).to_have_text("cart/alice runs on b.")
+        expect(page.locator("#owner")).to_have_text("cart/alice belongs to b.")
         unlock(page, "wrong")
         expect(page.locator("#sign-in")).to_contain_text("not the operators' secret")
         assert page.locator("[data-action]").count() == 0

@@ -180,7 +180,7 @@ async def test_a_kind_without_a_store_has_a_page(sim):
     host = await sim.start("host", **APPLICATION)
     await host.ref(Cart, "cart", key="k").call(Cart.check_out, "card")
     cards = await Page(host).cards(entities="cart", prefix="k")
-    assert "Type a whole key" in cards["keys"]
+    assert "Mailbox k host 0" in cards["keys"]
     assert "pay card" in cards["tasks"]
     assert "No failed posts" in cards["posts"]
 

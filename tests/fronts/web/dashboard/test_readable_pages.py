@@ -102,7 +102,7 @@ def test_ids_are_whole_and_distinct_and_can_be_pasted(page, tmp_path):
         page.click("text=← Cluster")
         page.select_option("#kind", "order")
         page.fill("#key", "order/17")
-        expect(page.locator("#owner")).to_have_text("order/17 runs on a.")
+        expect(page.locator("#owner")).to_have_text("order/17 belongs to a.")
 
 
 def test_a_cancel_is_named_and_keeps_the_bars_of_running_steps(page, tmp_path):
