@@ -52,3 +52,15 @@ def test_an_operator_types_a_query_and_turns_its_pages(page, tmp_path):
         assert fits(page, 400)
         page.fill("#where", "")
         expect(rows.first).to_contain_text("private-00")
+
+
+def test_a_query_closes_the_entity_of_an_earlier_search(page, tmp_path):
+    with in_thread(parcels(tmp_path / "app.db")) as (url, _):
+        page.goto(f"{url}/ui?entities=parcel&where=status%3Dopen")
+        page.fill("#prefix", "private-07")  # a visitor has no field for the query
+        expect(page.locator("#entity")).to_contain_text("private-07")
+        unlock(page)
+        expect(page.locator("#state")).to_contain_text("stuck")
+        page.fill("#where", "status=open")
+        expect(page.locator("#keys tbody tr")).to_have_count(2)
+        expect(page.locator("#entity")).to_have_count(0)

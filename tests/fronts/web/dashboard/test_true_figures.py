@@ -17,7 +17,6 @@ from tests.durable.inspection.guards import Guard
 from tests.fronts.web.dashboard.browsing import unlock
 from tests.fronts.web.dashboard.clusters import MARKUP, SECRET, in_thread, serving
 from tests.fronts.web.dashboard.pages import Page
-from tests.fronts.web.dashboard.test_key_search import parcels
 from tests.integration.nodes import PATIENT, running
 from tests.sim.rings import until
 
@@ -106,18 +105,6 @@ def test_an_operator_finds_entities_and_a_kept_state_without_a_store(page):
         page.select_option("#kind", "rooms")
         page.fill("#key", "nobody")
         expect(page.locator("#owner")).to_have_text("rooms/nobody belongs to a.")
-
-
-def test_a_query_closes_the_entity_of_an_earlier_search(page, tmp_path):
-    with in_thread(parcels(tmp_path / "app.db")) as (url, _):
-        page.goto(f"{url}/ui?entities=parcel&where=status%3Dopen")
-        page.fill("#prefix", "private-07")  # a visitor has no field for the query
-        expect(page.locator("#entity")).to_contain_text("private-07")
-        unlock(page)
-        expect(page.locator("#state")).to_contain_text("stuck")
-        page.fill("#where", "status=open")
-        expect(page.locator("#keys tbody tr")).to_have_count(2)
-        expect(page.locator("#entity")).to_have_count(0)
 
 
 def test_no_buttons_cover_figures_on_a_laptop(page, replay):
