@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.node.overview.snapshot import EntityRow
 from clusterkit.runtime.process.crash_history import group_of
-from clusterkit.runtime.process.handler_ages import handler_ages
+from clusterkit.runtime.process.handler_ages import begins_or_ends, handler_ages
 from clusterkit.runtime.process.waiting_messages import mailbox_length
 
 if TYPE_CHECKING:
@@ -30,7 +30,8 @@ class Workload:
         self.ages: dict[str, list[float]] = {}
         self._entities: dict[str, list[EntityRow]] = defaultdict(list)
         for name, p in registry.table.items():
-            if (p.current or p.mailbox.load or p.mailbox.queue) and name == p.name:
+            has_messages = p.current or p.mailbox.load or p.mailbox.queue
+            if (has_messages or begins_or_ends(p)) and name == p.name:
                 ages, group, queued = handler_ages(p), group_of(name), mailbox_length(p)
                 if ages:
                     self.ages.setdefault(group, []).extend(ages)

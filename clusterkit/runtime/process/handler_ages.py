@@ -11,10 +11,19 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.process import Process
 
 
+def begins_or_ends(process: Process) -> bool:
+    """Return whether the actor is before the first or after the last message of a run."""
+    return process.is_in_init or process.ended is not None
+
+
 def handler_ages(process: Process) -> list[float]:
-    """Return the age of each running handler, in seconds. Streams do not count."""
-    began = []
-    if process.current is not None and process.current[0][m.KIND] != m.OPEN:
+    """Return the age of each running handler, `init` or `terminate`, in seconds.
+
+    Streams do not count.
+    """
+    began, current = [], process.current
+    may_run = current[0][m.KIND] != m.OPEN if current else begins_or_ends(process)
+    if may_run:
         # `current` stays set between two messages, while other actors run.
         task = (process.task_turn() or process).task
         if task is not None and application_coroutine(task) is not None:

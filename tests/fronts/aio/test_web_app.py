@@ -106,7 +106,7 @@ async def test_all_routes_work_below_a_prefix(kind):
             assert pages.state.gate.refused == {"/ui/action": 1}
             for order in (pause, pause | {"action": "resume"}):
                 done = await http.post("ui/action", json=order, headers=OPERATOR)
-                assert done.json() == {"ok": True}
+                assert done.json()["changed"]
 
             async def in_parts():
                 yield b'{"online":'

@@ -88,7 +88,7 @@ ON_ACTORS: Final = {
             "Replace an actor's instance, even if a handler hangs.",
             "has restarted",
             "Running handlers get one second to return. Waiting calls fail, and the new "
-            "instance gets the waiting casts, even if the actor was paused. The command "
+            "instance gets the waiting casts. A paused actor stays paused. The command "
             f"waits until `init` has returned. {_WAITS}",
             waits=True,
         ),

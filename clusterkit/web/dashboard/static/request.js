@@ -4,33 +4,36 @@
 export const addressOf = (path) => new URL(path, location.origin + location.pathname).href;
 
 export class WrongSecret extends Error {}
-export class NoAnswer extends Error {}
+export class Unconfirmed extends Error {} // no failure: the request may have acted, or may still act
 
 // Returns the text of the answer. The message of an error is a clause for the user.
 export async function request(path, { secret, timeoutMs, body }) {
   // Not `Authorization`, which belongs to the proxy. A header has bytes, not characters.
   const headers = secret === null ? {} : { "Clusterkit-Operator-Secret": String.fromCharCode(...new TextEncoder().encode(secret)) };
   const options = { method: body ? "POST" : "GET", headers, body, signal: AbortSignal.timeout(timeoutMs) };
+  const unanswered = (why) => (body ? new Unconfirmed(`${why}; it may have acted all the same`) : new Error(why));
   let response, text;
   try {
     response = await fetch(addressOf(path), { ...options, redirect: "manual" }); // the secret follows no redirect
     text = await response.text();
   } catch {
-    throw new NoAnswer("the node does not answer");
+    throw unanswered("the node does not answer");
   }
   if (response.ok) return text;
-  const error = errorIn(text);
+  const { error, is_open: isOpen } = problemIn(text);
   if (response.status === 403 && error === "unauthorized") throw new WrongSecret("that is not the operators' secret");
   if (response.type === "opaqueredirect" || [401, 403].includes(response.status)) {
     throw new Error("a proxy refuses the request; reload the page to log in again");
   }
-  throw new Error(error ?? `the answer has status ${response.status}`);
+  if (error) throw isOpen ? new Unconfirmed(error) : new Error(error);
+  const why = `the answer has status ${response.status}`;
+  throw response.status >= 500 ? unanswered(why) : new Error(why); // a proxy may have given up waiting
 }
 
-function errorIn(text) {
+function problemIn(text) {
   try {
-    return JSON.parse(text).error;
+    return JSON.parse(text) ?? {};
   } catch {
-    return undefined; // the page of a proxy
+    return {}; // the page of a proxy
   }
 }

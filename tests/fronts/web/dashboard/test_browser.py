@@ -253,10 +253,10 @@ def test_an_operator_acts_on_another_node_after_a_confirmation(page):
             async with serving(web.app(a, operator_secret=SECRET)) as url:
                 yield url, a, b
 
-    def act(label):
+    def act(label, outcome="done"):
         page.get_by_role("button", name=label, exact=True).press("Enter")
         page.locator("#yes").press("Enter")
-        expect(page.locator("#done")).to_have_text(f"{label}: done")
+        expect(page.locator("#done")).to_contain_text(f"{label}: {outcome}")
 
     with in_thread(cluster()) as ((url, a, b), call):
         page.goto(f"{url}/ui")
@@ -273,7 +273,7 @@ def test_an_operator_acts_on_another_node_after_a_confirmation(page):
         for verb in ("Pause", "Resume", "Restart"):
             act(f"{verb} worker on b")
         assert b.phase == "running"
-        act("Drain b")
+        act("Drain b", "begun")
         call(until, lambda: b.phase != "running")
         act("Remove c")
         call(until, lambda: "c" not in a.ring)
