@@ -9,10 +9,10 @@ import trio
 from playwright.sync_api import expect
 
 from clusterkit import GenServer, web
+from tests.fronts.web.dashboard import checkout
 from tests.fronts.web.dashboard.browsing import fits, unlock
 from tests.fronts.web.dashboard.clusters import MARKUP, SECRET, in_thread, serving
 from tests.fronts.web.dashboard.sleepers import Idler
-from tests.fronts.web.dashboard.test_readable_pages import orders
 from tests.integration.nodes import PATIENT, running
 
 PATIENCE = "clusterkit.runtime.process.ordered_restart.PATIENCE"
@@ -147,7 +147,17 @@ def test_a_group_that_ends_behind_another_dialog_is_not_stopped(page, tmp_path):
         else:
             route.fallback()
 
-    with in_thread(orders(tmp_path, "stuck")) as (url, _):
+    @asynccontextmanager
+    async def site():
+        options = {"entities": checkout.CLASSES, "store": tmp_path / "app.db"}
+        async with (
+            running("a", config=PATIENT, **options) as node,
+            serving(web.app(node, operator_secret=SECRET)) as url,
+        ):
+            await checkout.buy(node, checkout.FAILING)
+            yield url
+
+    with in_thread(site()) as (url, _):
         page.goto(f"{url}/ui")
         unlock(page)
         page.route("**/ui/tasks", hold_batch)
@@ -159,7 +169,7 @@ def test_a_group_that_ends_behind_another_dialog_is_not_stopped(page, tmp_path):
         choose(page, "Drain a")
         held.pop().fulfill(json={"changed": 1, "failures": []})
         expect(page.locator("#done")).to_have_text(
-            re.compile(r"^Retry all stuck .*\): 1 retried$")
+            re.compile(r"^Retry all .*\): 1 retried$")
         )
         expect(page.locator("#yes")).to_be_visible()
         expect(page.locator("#progress")).to_be_hidden()
