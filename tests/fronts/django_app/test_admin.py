@@ -296,7 +296,7 @@ def test_simultaneous_retries_queue_and_note_each_task_once(shop):
         with httpx.Client(cookies=cookies, timeout=90, trust_env=False) as client:
             url = f"{address}{LIST}?status=FAILED"
             page = client.post(url, data=form, follow_redirects=True).text
-        return int(re.search(r"queued again: (\d+)", page)[1])
+        return sum(map(int, re.findall(r"queued again: (\d+)", page)))
 
     with ThreadPoolExecutor() as threads:
         assert sum(threads.map(retry, sessions)) == 520
