@@ -161,6 +161,11 @@ def test_a_second_click_does_not_retry_a_task_that_has_failed_again(project, pag
     assert outcome(result)[:2] == ("FAILED", 3)
 
 
+def test_a_record_opens_however_far_its_next_attempt_is(project):
+    key = add_record(project, status="READY", due=2**61)
+    assert "year 9999" in client_of(project, "ann").get(f"{LIST}{key}/change/").text
+
+
 def test_a_viewer_cannot_retry_from_the_page_of_a_record(project):
     url, bob = f"{LIST}{add_record(project)}/change/", client_of(project, "bob")
     assert "_retry" not in bob.get(url).text
