@@ -133,6 +133,10 @@ class DropCounts:
             self._note((Dropped, "actor_ended", "", _cut(actor)), n)
             self.explain("dropped", why, actor, n)
 
+    def casts(self) -> int:
+        """Return how many casts were dropped so far."""
+        return sum(n for why, n in self.dropped.items() if why not in _NEVER_OF_CASTS)
+
     def explain(self, fate: str, why: Why, actor: str, n: int = 1) -> None:
         """Log at once, and without throttling, why casts were `dropped` or `returned`."""
         fields = {"node": self._node, "actor": actor or None, "n": n}
@@ -159,8 +163,7 @@ class DropCounts:
         for process in dict.fromkeys(actors):
             process.put_back_backlog()
             self.drop_waiting(process)
-            n = len(process.casts_at_work())
-            if n and not process.owns(process.runtime.thread.task()):  # else it goes on
+            if n := _casts_to_cut(process):
                 self.drop_cut(process, n)
         self._is_finished = True
         self.publish()
@@ -229,6 +232,23 @@ class DropCounts:
         fields = {"reason": reason, "peer": peer or None, "actor": actor or None}
         hint = _OVERLOAD_HINT if reason == "overload" else None
         log(logger, level, event, **fields, n=n, **due, hint=hint)
+
+
+def count_unfinished(actors: Iterable[Process]) -> int:
+    """Return how many casts `DropCounts.finish` would count now."""
+    n = 0
+    for process in dict.fromkeys(actors):
+        if not process.name.startswith("_"):
+            records = (*(item[0] for item in process.ended or ()), *process.work())
+            casts = sum(record[m.KIND] == m.CAST for record in records)
+            n += casts - len(process.casts_at_work()) + _casts_to_cut(process)
+    return n
+
+
+def _casts_to_cut(process: Process) -> int:
+    """Count the casts at work, unless this actor runs the shutdown and so goes on."""
+    n = len(process.casts_at_work())
+    return 0 if n and process.owns(process.runtime.thread.task()) else n
 
 
 def _cut(name: str) -> str:

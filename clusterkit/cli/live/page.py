@@ -91,6 +91,8 @@ def cluster_page(snapshot: Snapshot) -> LivePage:
         time.strftime("%H:%M:%S"),
         f"every {snapshot.interval:.3g} s",
     ]
+    losses = [f"{d.name} {d.text}" for d in snapshot.departures if d.is_alarming]
+    alarms = [*_waits(snapshot), *losses[:MAX_WAITS]]
     return LivePage(
         " · ".join(title),
         [_node_row(member) for member in snapshot.members],
@@ -100,7 +102,7 @@ def cluster_page(snapshot: Snapshot) -> LivePage:
             for actor in report.actors
         ],
         sum(report.actors_left_out for report in reports.values()),
-        [*((line, True) for line in _waits(snapshot)), *_lead(Figures(snapshot))],
+        [*((line, True) for line in alarms), *_lead(Figures(snapshot))],
     )
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.cluster.readiness import STATUS
+from clusterkit.cluster.readiness import ENDING, STATUS
 from clusterkit.errors import DecodeError
 from clusterkit.names import Address
 from clusterkit.node.overview.collector import MAX_TEXT
@@ -14,25 +15,37 @@ from clusterkit.node.overview.snapshot import MemberRow
 from clusterkit.runtime.faults import text_of
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from clusterkit.cluster.membership.members import Member
     from clusterkit.node.node import ClusterNode
     from clusterkit.node.overview.collector import Collector
+    from clusterkit.node.overview.snapshot import DepartureRow
 
 AWAY: Final = {"dead": "it is dead", "left": "it has shut down"}
-"""The states in which a member is not asked."""
+"""The states in which a member is not asked, unless it is still ending."""
 
 MAX_REASONS: Final = 3
 
 
 def member_row(
-    node: ClusterNode, member: Member, share: float, collector: Collector
+    node: ClusterNode,
+    member: Member,
+    share: float,
+    collector: Collector,
+    departures: Mapping[tuple[str, int], DepartureRow],
 ) -> MemberRow:
     """Return the row of a member that has this share of the keys."""
     name, now = member.id, trio.current_time()
-    away = "" if name == node.name else AWAY.get(member.state, "")
+    has_left = member.state == "left"
+    departure = departures.get((name, member.incarnation)) if has_left else None
+    # A member that has left during this gathering is in no report's departures yet.
+    was_asked = name == node.name or name in collector.reports
+    is_ending = departure.state == "ending" if departure else has_left and was_asked
+    away = "" if is_ending or name == node.name else AWAY.get(member.state, "")
     report, made = (None, now) if away else collector.reports.get(name, (None, now))
-    unasked = "" if report else "it was not asked yet"
-    return MemberRow(
+    unasked = "" if report or is_ending else "it was not asked yet"
+    row = MemberRow(
         name=name,
         address=str(Address(member.host, member.port)),
         state=member.state,
@@ -45,6 +58,17 @@ def member_row(
         report_age=now - made,
         problem=away or collector.problems.get(name, unasked),
     )
+    if is_ending:
+        return as_ending(row)
+    if departure is None:
+        return row
+    state = "unknown" if departure.state == "unknown" else row.state
+    return replace(row, state=state, why=(departure.text,))
+
+
+def as_ending(row: MemberRow) -> MemberRow:
+    """Return the row of a member that counts as `left`, but has not ended yet."""
+    return replace(row, state="alive", status=ENDING, why=("is finishing its work",))
 
 
 def _status(node: ClusterNode, name: str) -> str:

@@ -7,6 +7,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from clusterkit.node.overview.actor_rows import ActorCounts, first_rows, oldest_tasks
+from clusterkit.node.overview.departure_rows import seen_departures
 from clusterkit.node.overview.event_log import latest_events
 from clusterkit.node.overview.handler_times import TIMED_FOR, HandlerTimes
 from clusterkit.node.overview.keepalive import Keepalive
@@ -105,6 +106,7 @@ class Reporter:
             limits=whole.limits[:rows],
             waits=whole.waits[:rows],
             busiest_entities=whole.busiest_entities[:rows],
+            departures=seen_departures(self._runtime)[:rows],
         )
 
     def _read(self, period: float) -> NodeReport:

@@ -10,6 +10,7 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.cluster.readiness import ENDING, OFFLINE
 from clusterkit.node.overview.snapshot import Crash, EventRow, HostWaitRow
 from clusterkit.runtime.process.crash_history import group_of
 from clusterkit.web.health import LIVING
@@ -36,7 +37,7 @@ def _member(member: MemberRow) -> MemberRow:
         )
         report = replace(report, waits=tuple(map(_wait, report.waits)))
         report = replace(report, busiest_entities=())
-    status = member.status and "offline"
+    status = member.status and (ENDING if member.status == ENDING else OFFLINE)
     is_online = member.state in LIVING and not status
     return replace(
         member,

@@ -13,8 +13,9 @@ import trio
 
 from clusterkit import events
 from clusterkit.node.overview.event_log import MAX_EVENTS, EventLog, latest_events
-from clusterkit.node.overview.member_rows import AWAY
+from clusterkit.node.overview.member_rows import AWAY, as_ending
 from clusterkit.node.overview.overview import overview_of
+from clusterkit.web.health import LIVING
 
 if TYPE_CHECKING:
     from clusterkit.cluster.membership.members import Member
@@ -89,6 +90,8 @@ class Timeline:
 
 
 def _in_state(row: MemberRow, member: Member) -> MemberRow:
+    if member.state == "left":  # only a gathering shows whether it has ended
+        return as_ending(row) if row.state in LIVING else row
     if row.state != member.state:
         row = replace(row, why=(f"was {row.state}; details follow",))
         if member.state in AWAY or row.state in AWAY:

@@ -1,0 +1,108 @@
+"""What a node has seen of the shutdowns of its peers.
+
+A member counts as `left` as soon as it takes no more work, but its handlers may run for many
+seconds after that. Its links tell the rest. It says on each of them that it stops its actors,
+and later that they have ended, with an `Account`. Then it closes the link.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from clusterkit.net.peer import Peer
+    from clusterkit.runtime.runtime import Runtime
+
+EXIT: Final = 2.0
+"""Seconds that a process is given to exit after its node's last step."""
+
+KEPT_FOR: Final = 3600.0
+MAX_KEPT: Final = 60
+
+
+class Account(NamedTuple):
+    """What a node says last about its shutdown.
+
+    Attributes:
+        lost: Casts that it has dropped since the shutdown began, or is about to cut.
+        unsent: Messages that it still holds for peers that are away.
+        milliseconds: How long it may still work; None if it waits for a job's thread.
+    """
+
+    lost: int
+    unsent: int
+    milliseconds: int | None
+
+
+@dataclass(slots=True)
+class Departure:
+    """The shutdown of one run of a peer.
+
+    Attributes:
+        heard_at: When the peer has last told of it.
+        is_complete: Whether its actors have ended.
+        account: None before that, and from a peer of 0.12.0.
+    """
+
+    name: str
+    incarnation: int
+    heard_at: float
+    is_complete: bool = False
+    account: Account | None = None
+
+
+class Departures:
+    """Remembers the latest `MAX_KEPT` shutdowns of peers for `KEPT_FOR` seconds."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._kept: dict[tuple[str, int], Departure] = {}
+
+    def begin(self, peer: Peer) -> None:
+        """Note that a peer stops its actors."""
+        run = peer.name, peer.conversations.incarnation
+        if peer.role == "member" and run not in self._kept:
+            self._kept[run] = Departure(*run, self._runtime.now())
+            if len(self._kept) > MAX_KEPT:
+                del self._kept[next(iter(self._kept))]
+
+    def complete(self, peer: Peer, fields: list[Any]) -> None:
+        """Note a peer's Choke for all actors, given the fields behind its policy."""
+        # Without an account, it may only mean that the peer has removed a cookie.
+        if account := _read_account(fields):
+            self.begin(peer)
+        if departure := self._kept.get((peer.name, peer.conversations.incarnation)):
+            departure.heard_at, departure.is_complete = self._runtime.now(), True
+            departure.account = account or departure.account
+
+    def recent(self) -> list[Departure]:
+        """Return the shutdowns that are remembered, the latest first."""
+        oldest = self._runtime.now() - KEPT_FOR
+        return [d for d in reversed(self._kept.values()) if d.heard_at > oldest]
+
+    def is_connected(self, departure: Departure) -> bool:
+        """Return whether the run that shuts down still has its link to this node."""
+        link = self._runtime.kernel.peers.get(departure.name)
+        if link is None or link.connection is None:
+            return False
+        return link.conversations.incarnation == departure.incarnation
+
+    def state_of(self, departure: Departure) -> str:
+        """Return `ending`, `stopped`, or `unknown` if this node cannot see the end."""
+        if self.is_connected(departure):
+            return "ending"
+        milliseconds = departure.account.milliseconds if departure.account else 0
+        if not departure.is_complete or milliseconds is None:
+            return "unknown"
+        ends_at = departure.heard_at + milliseconds / 1000 + EXIT
+        return "ending" if self._runtime.now() < ends_at else "stopped"
+
+
+def _read_account(fields: list[Any]) -> Account | None:
+    """Return the account that a peer has sent; None if it is missing or invalid."""
+    if len(fields) < len(Account._fields):
+        return None
+    account = Account(*fields[: len(Account._fields)])
+    numbers = account.lost, account.unsent, account.milliseconds or 0
+    return account if all(type(n) is int and 0 <= n < 2**53 for n in numbers) else None
