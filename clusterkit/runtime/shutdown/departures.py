@@ -26,7 +26,7 @@ class Account(NamedTuple):
 
     Attributes:
         lost: Casts that it has dropped since the shutdown began, or is about to cut.
-        unsent: Messages that it still holds for peers that are away.
+        unsent: Casts that it still holds for peers that are away.
         milliseconds: How long it may still work; None if it waits for a job's thread.
     """
 

@@ -207,4 +207,6 @@ async def test_a_member_that_has_shut_down_is_shown_as_stopped(
         ["bar", "stopped"],
         ["foo", "alive"],
     ]
-    assert "began to stop, reported by" in (await at_foo("why", "bar", terminal=True)).out
+    assert (
+        "began to stop, reported by" in (await at_foo("why", "bar", terminal=True)).out
+    )
