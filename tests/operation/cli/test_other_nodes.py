@@ -14,6 +14,7 @@ from clusterkit.node import assembly
 from clusterkit.node.commands.dispatcher import command
 from clusterkit.node.commands.rows import actor_rows
 from clusterkit.node.commands.server import CommandServer
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -194,14 +195,18 @@ async def test_a_node_without_a_ring_holds_no_keys(at_foo, foo):
 
 
 async def test_a_member_that_has_shut_down_is_shown_as_stopped(
-    at_foo, foo, start_node, home
+    at_foo, foo, start_node, home, monkeypatch
 ):
+    monkeypatch.setattr("clusterkit.runtime.shutdown.departures.EXIT", 600)
     async with foo.events(MemberUp, MemberLeft) as events:
         async with start_node("bar", state=home / "bar.state") as bar:
             await foo.meet(bar.address)
             assert await anext(events) == MemberUp("bar")
         assert await anext(events) == MemberLeft("bar")
     assert (await at_foo("members")).data[0]["state"] == "left"
+    assert "ending" in (await at_foo("members", terminal=True)).out
+    monkeypatch.setattr("clusterkit.runtime.shutdown.departures.EXIT", 0)
+    await until(lambda: not foo.kernel.is_connected("bar"))
     shown = (await at_foo("members", terminal=True)).out.splitlines()
     assert [line.split()[0::2][:2] for line in shown[1:]] == [
         ["bar", "stopped"],

@@ -24,10 +24,10 @@ class Slow(GenServer):
         await trio.sleep(seconds)
 
 
-async def ring(sim, names=("foo", "bar", "baz"), **options):
+async def ring(sim, entities=None, **options):
     options["actors"] = {"slow": Slow}
-    nodes = [await sim.start(name, **options) for name in names[:-1]]
-    nodes.append(await sim.start(names[-1], entities={"basket": Basket}, **options))
+    nodes = [await sim.start(name, **options) for name in ("foo", "bar")]
+    nodes.append(await sim.start("baz", entities=entities, **options))
     await nodes[0].gossip.minsert([node.address for node in nodes[1:]])
     await sim.converged()
     return nodes
@@ -64,8 +64,10 @@ async def follow(source, node):
     "work", [("work", 2), ("overlap", 60), ("work", 60, "basket/1")], ids=str
 )
 def test_the_notice_has_the_casts_that_the_node_has_counted(work, on_exit):
+    entities = {"basket": Basket} if "basket/1" in work else None
+
     async def main(sim):
-        foo, _, baz = await ring(sim, on_exit=on_exit)
+        foo, _, baz = await ring(sim, entities, on_exit=on_exit)
         await load(baz, *work)
         await overview_of(foo).act("drain", "baz", by="bob")
         await follow(overview_of(foo), baz)
