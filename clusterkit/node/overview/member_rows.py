@@ -63,7 +63,7 @@ def member_row(
     if departure is None:
         return row
     state = "unknown" if departure.state == "unknown" else row.state
-    return replace(row, state=state, why=(departure.text,))
+    return replace(row, state=state, since=departure.age, why=(departure.text,))
 
 
 def as_ending(row: MemberRow) -> MemberRow:

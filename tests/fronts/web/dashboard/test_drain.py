@@ -58,7 +58,7 @@ def ending(page, how, env=None):
                 page.goto(f"{url}/ui")
                 unlock(page)
                 row = page.locator("#members [data-key=baz]")
-                expect(page.locator("#summary")).to_contain_text("In mailboxes 22")
+                expect(page.locator("#summary")).to_contain_text("In mailboxes22")
                 if how == "drain":
                     page.get_by_role("button", name="Drain baz").click()
                     page.click("#yes")
@@ -68,7 +68,7 @@ def ending(page, how, env=None):
                 call(until, lambda: foo.members.state("baz") == "left")
                 expect(row).to_contain_text("is finishing its work")
                 expect(row.locator(".pill")).to_have_text(["ending"])
-                expect(page.locator("#summary")).to_contain_text("In mailboxes 22")
+                expect(page.locator("#summary")).to_contain_text("In mailboxes22")
                 expect(page.get_by_role("button", name="Drain baz")).to_have_count(0)
                 assert baz.poll() is None
                 yield baz, row
