@@ -175,14 +175,16 @@ async def test_a_node_that_has_left_names_the_ring_to_join(at_foo, foo, bar):
 
 
 async def test_inspect_shows_the_states_only_on_a_terminal(
-    at_foo, foo, start_node, home
+    at_foo, foo, start_node, home, monkeypatch
 ):
+    monkeypatch.setattr("clusterkit.runtime.shutdown.departures.EXIT", 0)
     async with foo.events(MemberUp, MemberLeft) as events:
         async with start_node("bar", state=home / "bar.state") as bar:
             await foo.meet(bar.address)
             assert await anext(events) == MemberUp("bar")
             before = (await at_foo("inspect")).out
         assert await anext(events) == MemberLeft("bar")
+    await until(lambda: not foo.kernel.is_connected("bar"))
     rows = (await at_foo("inspect", terminal=True)).out.splitlines()[2:]
     assert [row.split()[::3] for row in rows] == [["bar", "stopped"], ["foo", "alive"]]
     assert (await at_foo("inspect")).out == before

@@ -188,3 +188,24 @@ def test_the_notice_outlasts_a_restart_but_not_the_hour(monkeypatch):
         assert not notices(await overview_of(foo).snapshot())
 
     simulate(main)
+
+
+@pytest.mark.parametrize(
+    ("account", "text"),
+    [
+        ((1, 0, None), "may still wait for a job's thread, and lost 1 cast"),
+        ((-1, 0, 0), "has stopped; its release does not report lost casts"),
+        (("1", [], 0), "has stopped; its release does not report lost casts"),
+    ],
+)
+def test_an_open_end_is_not_called_stopped_and_an_invalid_account_is_ignored(
+    account, text
+):
+    async def main(sim):
+        foo, _, baz = await ring(sim, on_exit="stay")
+        baz._runtime.shutdown._account = lambda *_: account
+        await sim.stop("baz")
+        await trio.sleep(EXIT + 1)
+        assert row_of(await overview_of(foo).snapshot()).why == (text,)
+
+    simulate(main)
