@@ -2,7 +2,7 @@
 
 A member counts as `left` as soon as it takes no more work, but its handlers may run for many
 seconds after that. Its links tell the rest. It says on each of them that it stops its actors,
-and later that they have ended, with an `Account`. Then it closes the link.
+and later that they have ended, with a `ShutdownAccount`. Then it closes the link.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ KEPT_FOR: Final = 3600.0
 MAX_KEPT: Final = 60
 
 
-class Account(NamedTuple):
+class ShutdownAccount(NamedTuple):
     """What a node says last about its shutdown.
 
     Attributes:
@@ -36,7 +36,7 @@ class Account(NamedTuple):
 
 
 @dataclass(slots=True)
-class Departure:
+class PeerShutdown:
     """The shutdown of one run of a peer.
 
     Attributes:
@@ -49,7 +49,7 @@ class Departure:
     incarnation: int
     heard_at: float
     is_complete: bool = False
-    account: Account | None = None
+    account: ShutdownAccount | None = None
 
 
 class Departures:
@@ -57,13 +57,13 @@ class Departures:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._kept: dict[tuple[str, int], Departure] = {}
+        self._kept: dict[tuple[str, int], PeerShutdown] = {}
 
     def begin(self, peer: Peer) -> None:
         """Note that a peer stops its actors."""
         run = peer.name, peer.conversations.incarnation
         if peer.role == "member" and run not in self._kept:
-            self._kept[run] = Departure(*run, self._runtime.now())
+            self._kept[run] = PeerShutdown(*run, self._runtime.now())
             if len(self._kept) > MAX_KEPT:
                 del self._kept[next(iter(self._kept))]
 
@@ -76,19 +76,19 @@ class Departures:
             departure.heard_at, departure.is_complete = self._runtime.now(), True
             departure.account = account or departure.account
 
-    def recent(self) -> list[Departure]:
+    def recent(self) -> list[PeerShutdown]:
         """Return the shutdowns that are remembered, the latest first."""
         oldest = self._runtime.now() - KEPT_FOR
         return [d for d in reversed(self._kept.values()) if d.heard_at > oldest]
 
-    def is_connected(self, departure: Departure) -> bool:
+    def is_connected(self, departure: PeerShutdown) -> bool:
         """Return whether the run that shuts down still has its link to this node."""
         link = self._runtime.kernel.peers.get(departure.name)
         if link is None or link.connection is None:
             return False
         return link.conversations.incarnation == departure.incarnation
 
-    def state_of(self, departure: Departure) -> str:
+    def state_of(self, departure: PeerShutdown) -> str:
         """Return `ending`, `stopped`, or `unknown` if this node cannot see the end."""
         if self.is_connected(departure):
             return "ending"
@@ -99,10 +99,10 @@ class Departures:
         return "ending" if self._runtime.now() < ends_at else "stopped"
 
 
-def _read_account(fields: list[Any]) -> Account | None:
+def _read_account(fields: list[Any]) -> ShutdownAccount | None:
     """Return the account that a peer has sent; None if it is missing or invalid."""
-    if len(fields) < len(Account._fields):
+    if len(fields) < len(ShutdownAccount._fields):
         return None
-    account = Account(*fields[: len(Account._fields)])
+    account = ShutdownAccount(*fields[: len(ShutdownAccount._fields)])
     numbers = account.lost, account.unsent, account.milliseconds or 0
     return account if all(type(n) is int and 0 <= n < 2**53 for n in numbers) else None
