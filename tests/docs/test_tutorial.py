@@ -105,13 +105,24 @@ def test_the_tutorial_ends_with_typed_code_and_a_live_page(reader, tmp_path):
         for tab in tabs:
             expect(tab.locator("button")).to_have_text(["1", "0"])
 
+        held = []
+        first.route("**/votes/*", lambda route: held.append(route), times=1)
+        first.click("#pizza")
+        expect(first.get_by_role("status")).to_contain_text("waits for the server")
+        held[0].continue_()
+        expect(first.get_by_role("status")).to_be_empty()
+
+        phone = browser.new_page(is_mobile=True, viewport={"width": 360, "height": 640})
+        phone.goto(first.url)
+        assert phone.evaluate("innerWidth") == 360
+
         reader.stop("uvicorn")
         second.click("#soup")
         expect(second.get_by_role("status")).to_contain_text("waits for the server")
         reader.follow("```sh\nuvicorn app:app\n```")
         second.click("#pizza")
         for tab in tabs:
-            expect(tab.locator("button")).to_have_text(["2", "1"])
+            expect(tab.locator("button")).to_have_text(["2", "2"])
             expect(tab.get_by_role("status")).to_be_empty()
 
     options = ["--strict", "--follow-imports=silent", "--no-error-summary"]

@@ -90,9 +90,9 @@ class Processes(ExitStack):
         self.callback(process.kill)
         return process
 
-    def host(self, name, store, *others):
+    def host(self, name, store, *others, port="0"):
         """Return the process of a host, and its address."""
-        words = ["run", name, "--host", "127.0.0.1", "--port", "0", "--store", store]
+        words = ["run", name, "--host", "127.0.0.1", "--port", port, "--store", store]
         words += ["--entity", "hosted:Chat", *(f"--meet={at}" for at in others)]
         process = self.start("clusterkit", *words, stdout=subprocess.PIPE, text=True)
         return process, process.stdout.readline().split()[1]

@@ -227,6 +227,23 @@ def test_one_command_runs_the_chat_on_sqlite(tmp_path, tab):
     assert (tmp_path / "chat.db").exists()
 
 
+def test_the_chat_is_live_only_while_it_has_a_host(tmp_path, tab):
+    (tmp_path / "hosted.py").write_text("from chat import Chat")
+    with Processes(tmp_path, CLUSTERKIT_COOKIE=COOKIE) as run:
+        host, run.variables["NODES"] = run.host("one", "chat.db")
+        listener, url = run.listener()
+        run.worker(listener)
+        page = tab(url)
+        host.kill()
+        host.wait(60)
+        expect(page.locator("#status")).to_have_text("Reconnecting")
+
+        run.host("one", "chat.db", port=run.variables["NODES"].rpartition(":")[2])
+        expect(page.locator("#status")).to_have_text("Live")
+        ask(page, "Back")
+        expect(page.locator(".model")).to_contain_text("You wrote")
+
+
 def test_a_double_click_only_sends_and_an_invalid_name_is_explained(tmp_path, tab):
     with Processes(tmp_path) as run:
         listener, url = run.listener()
@@ -305,7 +322,8 @@ def test_older_lines_load_as_one_scrolls_up(tmp_path, tab):
         expect(page.get_by_text(texts[-1], exact=True)).to_be_in_viewport()
 
         # The line that one reads stays where it is. A failed request is repeated.
-        page.route("**/history?*", lambda route: route.fulfill(status=502), times=1)
+        older = "**/history?before=121"
+        page.route(older, lambda route: route.fulfill(status=502), times=1)
         top = scroll_to_top(page, texts[120])
         expect_lines([page], *texts[70:], is_answering=False)
         assert top_of(page, texts[120]) == pytest.approx(top, abs=1)
@@ -326,8 +344,9 @@ def test_older_lines_load_as_one_scrolls_up(tmp_path, tab):
 
         # A second tab gets new lines from the feed before it gets its first page.
         late, held = page.context.new_page(), []
-        late.route("**/history?*", lambda route: held.append(route), times=1)
-        with late.expect_request("**/history?before=291"):
+        latest = "**/history?before=291"
+        late.route(latest, lambda route: held.append(route), times=1)
+        with late.expect_request(latest):
             late.goto(url)
         ask(page, "Live")
         expect(page.locator(".draft")).to_contain_text("You wrote")
