@@ -18,7 +18,7 @@ from clusterkit.errors import BadArguments, NodeDown, NoSuchActor, Rejected, Sto
 from clusterkit.node.commands.dispatcher import Forbidden
 from clusterkit.runtime.redaction import redact
 from clusterkit.structured_logging import log
-from clusterkit.text.passwords import HIDDEN
+from clusterkit.text.passwords import HIDDEN, without_passwords
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -235,5 +235,5 @@ async def admit(request: InspectionRequest, keys: object = ()) -> dict[str, str]
         try:
             request.admit([key])
         except Rejected as error:
-            refused[key] = str(error)
+            refused[key] = without_passwords(str(error))
     return refused

@@ -28,6 +28,7 @@ from clusterkit.runtime.send.entity_router import (
     REDIRECTS,
     has_not_run,
 )
+from clusterkit.text.passwords import without_passwords
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -94,8 +95,8 @@ async def ask(
 
 
 def cause_of(error: ClusterError | None) -> str:
-    """Return the text of an error without the call that has failed."""
-    return (
+    """Return the text of an error for operators: without the call, and without passwords."""
+    return without_passwords(
         str(error).removeprefix(f"{error.to} {error.event}: ")
         if isinstance(error, CallError)
         else str(error)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.stalls import AwakeTimeout
 from clusterkit.text.json_lines import unique_members
+from clusterkit.text.passwords import without_passwords
 from clusterkit.web.bearer_auth import HEADER
 
 if TYPE_CHECKING:
@@ -54,9 +55,11 @@ async def read_object(request: Request, most: int) -> dict[str, Any] | None:
 
 
 def answer(value: object, status: int = 200) -> Response:
-    """Return a JSON response that must not be cached."""
+    """Return a JSON response that must not be cached, without passwords in its `error`."""
     from starlette.responses import JSONResponse  # noqa: PLC0415 - an extra
 
+    if isinstance(value, dict) and isinstance(error := value.get("error"), str):
+        value = value | {"error": without_passwords(error)}
     return JSONResponse(value, status, headers={"cache-control": "no-store"})
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from clusterkit.cli.errors import Incomplete
 from clusterkit.cli.output.progress_line import ProgressLine
 from clusterkit.errors import ClusterError
+from clusterkit.text.passwords import without_passwords
 
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation
@@ -76,6 +77,7 @@ class Progress(ProgressLine):
             fields: The same place, for JSON.
         """
         if len(self._failures) < MOST_NAMED:
+            error = without_passwords(error)
             self._failures.append({**fields, "error": error})
             self.close()
             self.invocation.output.note(f"{place}: {error}")

@@ -153,7 +153,7 @@ class Output:
         for message in failure.message.split("\n") if is_list else [failure.message]:
             self.note(f"{self._prefix}{message}")
         if isinstance(error, HintedError) and error.hint:
-            tell(error.hint)
+            tell(without_passwords(error.hint))
         return failure.status
 
     def line(self, text: str) -> None:

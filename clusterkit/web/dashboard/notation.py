@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
+from clusterkit.text.passwords import safe_head
 from clusterkit.text.tasks import current_step, ending_of
 from clusterkit.text.units import age, amount, duration, long_age, span
 
@@ -78,4 +79,5 @@ def query(choices: Mapping[str, str]) -> str:
 FILTERS: Final = (
     *(tone, amount, duration, age, long_age, span, percent, trend),
     *(moment, precise_moment, current_step, ending_of, as_json, query),
+    safe_head,
 )
