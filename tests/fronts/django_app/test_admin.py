@@ -3,128 +3,39 @@
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from datetime import UTC, datetime
 from uuid import uuid4
 
 import httpx
 import pytest
 
-from tests.fronts.django_app.projects import Project, finished, outcome, status, until
-from tests.programs import missing
+from tests.fronts.django_app.admins import (
+    LIST,
+    add_record,
+    admin_page,
+    admin_project,
+    clear,
+    client_of,
+    history,
+    listed,
+    search,
+)
+from tests.fronts.django_app.projects import finished, outcome, status, until
 
-LIST = "/admin/clusterkit/taskrecord/"
 MARKUP = "<img src=x onerror=\"document.title='run'\"><b>no route</b>"
-CONTRIB = ("admin", "auth", "contenttypes", "sessions", "messages", "staticfiles")
-SETTINGS = {
-    "INSTALLED_APPS": [
-        *("clusterkit.django", "shop"),
-        *(f"django.contrib.{name}" for name in CONTRIB),
-    ],
-    "MIDDLEWARE": [
-        "django.contrib.sessions.middleware.SessionMiddleware",
-        "django.middleware.csrf.CsrfViewMiddleware",
-        "django.contrib.auth.middleware.AuthenticationMiddleware",
-        "django.contrib.messages.middleware.MessageMiddleware",
-    ],
-    "TEMPLATES": [
-        {
-            "BACKEND": "django.template.backends.django.DjangoTemplates",
-            "APP_DIRS": True,
-            "OPTIONS": {
-                "context_processors": [
-                    "django.template.context_processors.request",
-                    "django.contrib.auth.context_processors.auth",
-                    "django.contrib.messages.context_processors.messages",
-                ]
-            },
-        }
-    ],
-    "PASSWORD_HASHERS": [
-        "django.contrib.auth.hashers.MD5PasswordHasher"
-    ],  # it is quick
-    "ROOT_URLCONF": "shop.urls",
-    "ALLOWED_HOSTS": ["127.0.0.1", "testserver"],
-    "STATIC_URL": "/static/",
-}
 
 
 @pytest.fixture(scope="module")
 def project(shared_url, tmp_path_factory):
-    with Project(tmp_path_factory.mktemp("admin"), shared_url, **SETTINGS) as shop:
-        shop.migrate().host()
-        auth = shop.module("django.contrib.auth.models")
-        auth.User.objects.create_superuser("ann", password="invented")
-        viewer = auth.User.objects.create_user("bob", is_staff=True)
-        permission = auth.Permission.objects.get(codename="view_taskrecord")
-        viewer.user_permissions.add(permission)
+    with admin_project(tmp_path_factory.mktemp("admin"), shared_url) as shop:
         yield shop
 
 
 @pytest.fixture
 def shop(project):
     """The project, without the records and the history of earlier tests."""
-    project.records.all().delete()
-    project.module("django.contrib.admin.models").LogEntry.objects.all().delete()
+    clear(project)
     return project
-
-
-def client_of(shop, name):
-    client = shop.module("django.test").Client()
-    users = shop.module("django.contrib.auth.models").User.objects
-    client.force_login(users.get(username=name))
-    return client
-
-
-@contextmanager
-def admin_page(shop):
-    """Yield a browser's page with the list, as the superuser sees it on a laptop."""
-    from tests.fronts.web.dashboard.chromium import PROGRAM, chromium
-
-    if PROGRAM is None:
-        missing("Chromium", "chromium")
-    address = shop.module("shop.support").serve_http()
-    with chromium() as browser:
-        page = browser.new_page(viewport={"width": 1280, "height": 800})
-        page.goto(address + LIST)
-        page.fill("#id_username", "ann")
-        page.fill("#id_password", "invented")
-        page.get_by_role("button", name="Log in").click()
-        yield page
-
-
-def listed(html):
-    return re.findall(r'name="_selected_action" value="(.+?)"', html)
-
-
-def search(page, words):
-    page.fill("#searchbar", words)
-    with page.expect_navigation():
-        page.press("#searchbar", "Enter")
-    return listed(page.content())
-
-
-def add_record(shop, *args, error=None, **fields):
-    """Store a failed record in a queue that no host serves, and return its id."""
-    errors = [{"exception_class_path": "builtins.OSError", "traceback": error}]
-    fields = {
-        "id": str(uuid4()),
-        "path": "shop.jobs.echo",
-        "status": "FAILED",
-        "backend": "default",
-        "queue_name": "unserved",
-        "priority": 0,
-        "args": json.dumps(args),
-        "kwargs": "{}",
-        "errors": json.dumps(errors if error else []),
-    } | fields
-    shop.records.create(**fields)
-    return fields["id"]
-
-
-def history(shop):
-    entries = shop.module("django.contrib.admin.models").LogEntry.objects
-    return shop.module("builtins").list(entries.values_list("object_id", flat=True))
 
 
 def test_an_operator_reads_an_error_and_retries_its_task_in_a_browser(shop, tmp_path):

@@ -7,19 +7,17 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from tests.fronts.django_app.projects import Project, finished, outcome, until
-from tests.fronts.django_app.test_admin import (
+from tests.fronts.django_app.admins import (
     LIST,
-    SETTINGS,
     add_record,
     admin_page,
+    admin_project,
+    clear,
     client_of,
     history,
     listed,
-    shop,  # noqa: F401 - a fixture
 )
-
-pytestmark = pytest.mark.usefixtures("shop")
+from tests.fronts.django_app.projects import finished, outcome, until
 
 HOUR = timedelta(hours=1)
 ERROR = "cannot connect to postgresql://me:hunter2secret@db/shop"
@@ -33,15 +31,13 @@ def project(request, tmp_path_factory):
         server = request.getfixturevalue("postgres_server")
         server.start()
         url = server.fresh_url()
-    with Project(tmp_path_factory.mktemp("admin"), url, **SETTINGS) as made:
-        made.migrate().host()
-        auth = made.module("django.contrib.auth.models")
-        auth.User.objects.create_superuser("ann", password="invented")
-        viewer = auth.User.objects.create_user("bob", is_staff=True)
-        viewer.user_permissions.add(
-            auth.Permission.objects.get(codename="view_taskrecord")
-        )
+    with admin_project(tmp_path_factory.mktemp("admin"), url) as made:
         yield made
+
+
+@pytest.fixture(autouse=True)
+def _cleared(project):
+    clear(project)
 
 
 def due(moment):
