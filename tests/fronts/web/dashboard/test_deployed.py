@@ -4,7 +4,8 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.fronts.web.dashboard.browsing import unlock
-from tests.fronts.web.dashboard.clusters import SECRET, in_thread, serving
+from tests.fronts.web.dashboard.clusters import MARKUP, SECRET, in_thread, serving
+from tests.fronts.web.dashboard.shop import ODD_KEY, real_shop
 from tests.fronts.web.nginx import nginx
 from tests.fronts.web.servers import Processes
 from tests.integration.nodes import COOKIE
@@ -79,3 +80,23 @@ def test_the_stream_of_a_port_of_its_own_passes_nginx(page, replay, tmp_path):
         expect(page.locator("#summary")).to_have_attribute("data-number", number)
         expect(page.locator("#status")).to_have_text("Live")
         assert replay.dashboard.streams.open == 1
+
+
+def test_the_page_of_a_kind_reads_postgres(page, postgres_url):
+    with in_thread(real_shop(postgres_url)) as (url, _):
+        page.goto(f"{url}/ui?entities=orders")
+        unlock(page)
+        page.click("#posts a")
+        expect(page.locator("#state")).to_contain_text("private note")
+        page.click("#keys [rel=next]")
+        expect(page.locator("#keys [aria-current]")).to_contain_text("stuck")
+
+        page.fill("#prefix", "a/")
+        expect(page.locator("#keys tbody tr")).to_have_count(1)
+        page.click("#keys tbody a")
+        expect(page.locator("#entity")).to_have_attribute("data-key", ODD_KEY)
+        expect(page.locator("#state")).to_contain_text(MARKUP)
+
+        page.fill("#prefix", "bro")
+        page.get_by_role("link", name="broken", exact=True).click()
+        expect(page.locator("#state")).to_contain_text("It cannot be loaded")
