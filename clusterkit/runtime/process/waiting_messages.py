@@ -6,6 +6,7 @@ no messages. Calls and casts that wait for a concurrent handler have left the qu
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.runtime.process.loop import CALLBACK, INFO
@@ -16,24 +17,37 @@ if TYPE_CHECKING:
 
 _MESSAGES: Final = frozenset((m.CALL, m.CAST, m.OPEN, INFO))
 
+_FRONT: Final = 32
+"""How many items of a queue `mailbox_length` examines. Most errands are put first."""
+
 
 def waiting_messages(actor: Loop) -> list[list[Any]]:
     """Return the records of those messages."""
-    records = [item[0] for item in actor.mailbox.queue]
+    records = [item[0] for item in actor.mailbox.queue if _is_message(item[0])]
     if (handlers := actor.running_concurrently) is not None:
         records += handlers.backlog()
-    return [r for r in records if r[m.KIND] in _MESSAGES or _brings_message(r)]
+    return records
 
 
 def mailbox_length(actor: Loop) -> int:
-    """Return their number. This is quick for an idle actor."""
-    has_work = actor.mailbox.queue or actor.mailbox.load
-    return len(waiting_messages(actor)) if has_work else 0
+    """Return their number, without walking the queue: a handler may ask for each message.
+
+    So an errand counts while it is behind the `_FRONT` of a long queue.
+    """
+    mailbox = actor.mailbox
+    if not (mailbox.queue or mailbox.load):
+        return 0
+    length = len(mailbox.queue)
+    for record, origin, _, _ in islice(mailbox.queue, _FRONT):
+        if origin is None and not _is_message(record):
+            length -= 1
+    handlers = actor.running_concurrently
+    return length if handlers is None else length + handlers.backlog_length()
 
 
-def _brings_message(record: list[Any]) -> bool:
-    """Return whether a record is a callback for a named handler, or for a post."""
+def _is_message(record: list[Any]) -> bool:
+    """Return whether a record is a message, or a callback for a named handler or a post."""
     if record[m.KIND] != CALLBACK:
-        return False
+        return record[m.KIND] in _MESSAGES
     owner = getattr(record[1], "__self__", None)
     return bool(record[2:]) or getattr(owner, "delivers_posts", False)

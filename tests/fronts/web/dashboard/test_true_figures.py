@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -10,6 +11,8 @@ from playwright.sync_api import expect
 from clusterkit import Entity, GenServer, StatefulEntity, call, cast, web
 from clusterkit.errors import ClusterError
 from clusterkit.node.overview.overview import overview_of
+from clusterkit.runtime.process import waiting_messages
+from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard import kind_page
 from clusterkit.web.dashboard.renderer import compiled_templates
@@ -169,6 +172,35 @@ async def test_calls_that_wait_for_a_concurrent_handler_are_in_the_mailbox(sim):
         nursery.cancel_scope.cancel()
     assert "2 \N{MULTIPLICATION SIGN} callhang_beside" in cards["mailbox"]
     assert {a.name: a.mailbox for a in report.actors} == {"lines/*": 2, "plain": 2}
+    await sim.crash("host")
+
+
+class Busy(Hanging):
+    @cast(concurrent=2)
+    async def share(self):
+        await trio.sleep_forever()
+
+
+@pytest.mark.parametrize(
+    ("event", "waiting"), [("hang", 1000), ("share", 999), ("tell", 1000)]
+)
+@once
+async def test_a_count_does_not_walk_the_queue(sim, monkeypatch, event, waiting):
+    host = await sim.start("host", actors={"w": Busy})
+    process = host._runtime.local("w")
+    await host.cast("w", "hang" if event == "tell" else event)
+    for _ in range(1000):
+        if event == "tell":
+            process.tell("news")
+        else:
+            await host.cast("w", event)
+    await trio.sleep(1)
+    examined = Mock(wraps=waiting_messages._is_message)
+    monkeypatch.setattr(waiting_messages, "_is_message", examined)
+    monkeypatch.delattr(ConcurrentHandlers, "backlog")
+    assert host.statistics().actors[-1].mailbox == waiting
+    assert examined.call_count < 100
+    monkeypatch.undo()
     await sim.crash("host")
 
 
