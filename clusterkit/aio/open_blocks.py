@@ -51,7 +51,8 @@ def crash_instance(server: GenServer, error: BaseException) -> None:
         return
     if process.paused:  # its concurrent handlers and tasks would go on
         process.paused = False
-        on_instance_end(server.init, process.pause)
+        if not (process.window and process.window.is_pausing):  # else a restart's own
+            on_instance_end(server.init, process.pause)
     process.mailbox.put_first([FAILED, error, "open_block"])
     if process.task and isinstance(wait := process.task.custom_sleep_data, AsyncioWait):
         wait.fail(error)

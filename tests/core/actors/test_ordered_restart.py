@@ -341,6 +341,27 @@ def test_a_pause_survives_a_restart(loop, hung):
     simulate(main)
 
 
+@loops
+def test_a_pause_that_begins_during_a_restart_survives_it(loop):
+    seen = []
+
+    async def main(sim):
+        [b] = await form(sim, "b", actors={"w": worker_on(loop, seen)})
+        await b.cast("w", "work", FOR_EVER)
+        await b.cast("w", "work", 0, 1)
+        await trio.sleep(1)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(actions(b), "restart")
+            await trio.sleep(GRACE / 2)
+            b.pause("w")
+        await trio.sleep(5)
+        assert (state(b), seen.count("init"), numbers(seen)) == ("paused", 2, [])
+        b.resume("w")
+        await until(lambda: numbers(seen) == [1])
+
+    simulate(main)
+
+
 @pytest.mark.parametrize("seconds", [0.51, 0.62, 0.73, 0.84])
 def test_a_crash_during_a_restart_leaves_no_pause(seconds):
     class Crasher(GenServer):
