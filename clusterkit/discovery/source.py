@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 import trio
 
-from clusterkit.discovery.address_list import read_entry
+from clusterkit.discovery.entries import read_entry
 from clusterkit.frozen import frozen
 from clusterkit.names import Duration, to_seconds
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
+from clusterkit.cli.output.bench_picture import TITLES
 from clusterkit.node.commands.bench import PARTS, SECONDS, checked_seconds
 
 if TYPE_CHECKING:
@@ -11,14 +12,6 @@ if TYPE_CHECKING:
 
     from clusterkit.cli.client import Client
     from clusterkit.cli.output.printer import Output
-
-TITLES: Final = {
-    "round_trip": "round trip",
-    "calls": "calls",
-    "casts": "casts",
-    "bytes": "large calls",
-}
-"""The name of each part for people."""
 
 
 async def bench(

@@ -12,8 +12,8 @@ import signal
 import sys
 from threading import Thread
 
+from clusterkit.cli.descriptors import STDIN
 from clusterkit.cli.main import main
-from clusterkit.cli.prompt.pipe import STDIN
 
 
 def _end_with_demo(folder: str) -> None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.cli.prompt.pipe import STDIN, read_some
+from clusterkit.cli.descriptors import STDIN, read_some
 from clusterkit.errors import ClusterError
 from clusterkit.text.paths import full_path
 

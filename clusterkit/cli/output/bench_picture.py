@@ -5,7 +5,6 @@ from __future__ import annotations
 from math import ceil, log2
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cli.commands.bench import TITLES
 from clusterkit.cli.output.ring_picture import BAR, MIN_BAR, bar
 from clusterkit.cli.output.tables import NOTHING, table
 from clusterkit.text.units import precise_duration
@@ -14,6 +13,14 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from clusterkit.cli.output.tables import Style
+
+TITLES: Final = {
+    "round_trip": "round trip",
+    "calls": "calls",
+    "casts": "casts",
+    "bytes": "large calls",
+}
+"""The name of each part for people."""
 
 MAX_BARS: Final = 16
 """Maximum number of lines of the histogram."""

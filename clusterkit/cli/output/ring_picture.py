@@ -40,7 +40,6 @@ MIN_BAR: Final = 8
 
 _MARKS: Final = ascii_lowercase + ascii_uppercase
 _MANY: Final = "*"
-_COLOURS: Final = (36, 33, 35, 32, 34, 31, 96, 93, 95, 92, 94, 91)
 
 
 def ring_picture(rows: Sequence[Mapping[str, Any]], style: Style) -> str:
@@ -68,11 +67,6 @@ def ring_picture(rows: Sequence[Mapping[str, Any]], style: Style) -> str:
 def percent(share: float) -> str:
     """Return a share from 0 to 1 as a percentage."""
     return f"{share:.1%}".replace("%", " %")
-
-
-def colour(text: str, number: int) -> str:
-    """Return `text` with the terminal's escape codes for the colour of a node."""
-    return f"\x1b[{_COLOURS[number % len(_COLOURS)]}m{text}\x1b[0m"
 
 
 def marks(names: Iterable[str]) -> dict[str, str]:

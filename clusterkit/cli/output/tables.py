@@ -5,7 +5,6 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.cli.output.ring_picture import colour
 from clusterkit.frozen import frozen
 from clusterkit.text.units import span
 
@@ -14,6 +13,8 @@ if TYPE_CHECKING:
 
 NOTHING: Final = "-"
 """Shown where there is no value."""
+
+_COLOURS: Final = (36, 33, 35, 32, 34, 31, 96, 93, 95, 92, 94, 91)
 
 
 def span_cell(seconds: float | None) -> str:
@@ -24,6 +25,11 @@ def span_cell(seconds: float | None) -> str:
 def time_cell(moment: str | None) -> str:
     """Return a time in ISO 8601 and UTC in its short form; `NOTHING` for None."""
     return NOTHING if moment is None else moment.replace("+00:00", "Z")
+
+
+def colour(text: str, number: int) -> str:
+    """Return `text` with the terminal's escape codes for the colour of a node."""
+    return f"\x1b[{_COLOURS[number % len(_COLOURS)]}m{text}\x1b[0m"
 
 
 @frozen
