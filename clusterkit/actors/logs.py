@@ -21,8 +21,8 @@ from typing import (
 )
 
 from clusterkit.actors.callables import is_async
+from clusterkit.actors.no_process import NoProcess
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.actors.server import GenServer, NoProcess
 from clusterkit.clock import EPOCH
 from clusterkit.errors import ConfigError, DecodeError
 from clusterkit.errors.refused_input import out_of_range
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from clusterkit.actors.durable import DurableBackend, DurableEntity
+    from clusterkit.actors.server import GenServer
     from clusterkit.wire.state.entry import EntryCodec
 
 T = TypeVar("T")

@@ -10,12 +10,16 @@ from inspect import getattr_static
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, TypeVar, cast as typed
 
 from clusterkit.actors.callables import is_async
-from clusterkit.actors.class_keywords import has_type_variable, kind_of, type_argument
+from clusterkit.actors.classes.class_keywords import (
+    has_type_variable,
+    kind_of,
+    type_argument,
+)
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import DecoratedMethod, is_durable_class
 from clusterkit.actors.logs import checked_version
+from clusterkit.actors.no_process import NoProcess
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.actors.server import NoProcess
 from clusterkit.errors import ConfigError
 from clusterkit.wire.values.registration import register_state
 from clusterkit.wire.values.state_versions import EntityClass

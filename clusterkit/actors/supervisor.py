@@ -25,7 +25,7 @@ from typing import (
     overload,
 )
 
-from clusterkit.actors.class_keywords import check_bool, take_keyword
+from clusterkit.actors.classes.class_keywords import check_bool, take_keyword
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import ActorDown, ConfigError
 from clusterkit.names import check_seconds

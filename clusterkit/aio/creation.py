@@ -14,9 +14,9 @@ from clusterkit.aio.actors import GenServer
 from clusterkit.aio.bridge import AsyncioReferences, Bridge
 from clusterkit.aio.callback_queue import CallbackQueue, RequestWaiter
 from clusterkit.aio.client import AioClient
-from clusterkit.aio.guest import Guest, prepare_thread
-from clusterkit.aio.loop_binding import binding_of
 from clusterkit.aio.node import AioNode
+from clusterkit.aio.same_thread.guest import Guest, prepare_thread
+from clusterkit.aio.same_thread.loop_binding import binding_of
 from clusterkit.bridge.creation import make_thread
 from clusterkit.bridge.requests import BridgeRequest
 from clusterkit.client import creation as client_creation

@@ -18,7 +18,7 @@ from clusterkit.runtime.streams.end import YIELD_EVERY
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.aio.loop_binding import LoopBinding
+    from clusterkit.aio.same_thread.loop_binding import LoopBinding
 
 
 class HandlerStream(Stream):

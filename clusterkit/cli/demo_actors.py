@@ -6,7 +6,7 @@ hand.
 
 from __future__ import annotations
 
-from clusterkit.actors.handlers import call, cast
+from clusterkit.actors.decorators import call, cast
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import BadArguments
 

@@ -25,7 +25,7 @@ from clusterkit import (
     later,
     stream,
 )
-from clusterkit.actors.class_keywords import kind_of, type_argument
+from clusterkit.actors.classes.class_keywords import kind_of, type_argument
 from clusterkit.actors.stateful import state_codec
 from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ConfigError, RemoteFault

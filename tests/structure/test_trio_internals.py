@@ -14,7 +14,7 @@ TASK = {"RUNNING", "_runner", "_cancel_status", "effectively_cancelled"}
 ANYTHING = {
     "trio_internals.py",
     "testing/virtual_clock.py",
-    "aio/driver.py",
+    "aio/same_thread/driver.py",
     "net/read_watch.py",
     "runtime/run_queue.py",
     "runtime/process/open_scopes.py",

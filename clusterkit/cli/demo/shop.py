@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import trio
 
+from clusterkit.actors.decorators import cast
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.handlers import cast
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.supervisor import Supervisor
 from clusterkit.cli.demo.bank import CUSTOMERS, Account, Order

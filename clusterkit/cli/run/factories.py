@@ -38,7 +38,7 @@ from clusterkit.structured_logging import log
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
 
-    from clusterkit.aio.inner_loop import InnerLoop
+    from clusterkit.aio.same_thread.inner_loop import InnerLoop
 
 logger = logging.getLogger("clusterkit.cli")
 
@@ -110,7 +110,7 @@ class Factories(AsyncExitStack):
     async def _open(self, label: str, function: Callable[[], Any]) -> Any:
         loop = None
         if classes_of(function)[0]._clusterkit_runner is not ON_TRIO:  # noqa: SLF001
-            from clusterkit.aio.inner_loop import InnerLoop
+            from clusterkit.aio.same_thread.inner_loop import InnerLoop
 
             loop = self.loop = self.loop or InnerLoop()
         return await self.enter_async_context(self._held(label, function, loop))

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from clusterkit.actors.handlers import call
+from clusterkit.actors.decorators import call
 from clusterkit.cluster.gossip.member_actor import MemberActor
 from clusterkit.cluster.state.keys import StateKeys
 from clusterkit.cluster.state.reconciliation import MAX_NODES, Answers, plain

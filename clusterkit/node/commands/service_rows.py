@@ -42,10 +42,10 @@ def channel_rows(node: ClusterNode) -> list[dict[str, Any]]:
         empty = {"pattern": pattern, "nodes": [], "waiting": 0, "dropped": 0}
         return rows.setdefault(pattern, empty)
 
-    for member, patterns in sorted(node.channels._patterns.items()):
+    for member, patterns in sorted(node.channels._members.patterns.items()):
         for pattern in patterns:
             row_of(pattern)["nodes"].append(member)
-    for subscription in node.channels._all_subscriptions():
+    for subscription in node.channels._receivers.all():
         row = row_of(subscription.pattern)
         row["waiting"] += subscription.waiting
         row["dropped"] += subscription.dropped

@@ -5,8 +5,9 @@ from __future__ import annotations
 from inspect import ismethod, unwrap
 from typing import TYPE_CHECKING
 
+from clusterkit.actors.no_process import NoProcess
 from clusterkit.actors.runner import class_of
-from clusterkit.actors.server import GenServer, NoProcess
+from clusterkit.actors.server import GenServer
 
 if TYPE_CHECKING:
     from collections.abc import Callable

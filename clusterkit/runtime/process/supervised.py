@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
-from clusterkit.actors.class_options import setting
+from clusterkit.actors.classes.class_options import setting
 from clusterkit.actors.secrecy import as_logged
 from clusterkit.actors.supervisor import Supervisor
 from clusterkit.actors.time_limits import raising_line

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 import trio
 
 from clusterkit.aio.callback_queue import CallbackQueue, RequestWaiter
-from clusterkit.aio.loop_binding import binding_of
+from clusterkit.aio.same_thread.loop_binding import binding_of
 from clusterkit.node.messaging import runtime_of
 from clusterkit.testing.sim import ClusterSimulation
 

@@ -413,7 +413,7 @@ def test_channels_between_clients_and_members(sim_seed):
             shop.channels.join("news", into("shop"), kept=True)
             await until(lambda: got["shop"] == [("b", "old", True)])
             await until(lambda: b.channels.members("news") == ("a", "b"))
-            await until(lambda: len(a.channels._of_clients) == 2)
+            await until(lambda: len(a.channels._receivers.of_clients) == 2)
             assert await web.channels.send("news", {"n": 1}) == 2
             new = ("a", {"n": 1}, False)
             await until(lambda: all(new in messages for messages in got.values()))
@@ -550,7 +550,7 @@ def test_a_slow_client_costs_its_node_little_memory(sim_seed):
                     await trio.sleep(6 if number == 100 else 0.1)  # longer than a burst
             await until(lambda: a.state.value("b", "number") == 2999)
             await trio.sleep(3)
-            (subscription,) = a.channels._of_clients
+            (subscription,) = a.channels._receivers.of_clients
             assert subscription.waiting <= 1000
             assert client.channels._joined["news"][0].waiting <= 1000
             assert isinstance(await anext(events), EventsLost)
@@ -642,10 +642,10 @@ def test_the_clients_of_a_node_leave_it_patterns_to_join(sim_seed, monkeypatch):
         async with client_of(sim, "a") as client:
             for pattern in ("one", "two", "three"):
                 client.channels.join(pattern, print)
-            await until(lambda: len(a.channels._of_clients) == 2)
+            await until(lambda: len(a.channels._receivers.of_clients) == 2)
             await trio.sleep(3)
-            assert len(a.channels._of_clients) == 2
-            client.channels.leave(next(iter(a.channels._of_clients)).pattern)
+            assert len(a.channels._receivers.of_clients) == 2
+            client.channels.leave(next(iter(a.channels._receivers.of_clients)).pattern)
             await until(lambda: a.channels.members("three"))
 
     simulate(main, seed=sim_seed)

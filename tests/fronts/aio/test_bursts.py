@@ -15,7 +15,13 @@ from clusterkit.aio import bridge
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.credit import MAX_AHEAD
 from clusterkit.bridge.requests import RunAsync
-from clusterkit.cluster.services import batches, channels, send_windows, subscriptions
+from clusterkit.cluster.services import (
+    batches,
+    channel_members,
+    channel_receivers,
+    send_windows,
+    subscriptions,
+)
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
@@ -129,11 +135,14 @@ async def test_a_message_follows_each_join_and_leave(monkeypatch):
         await node.channels.send("room.a", 1)
         await node.channels.join("room.*", lambda m: got.append(("*", m.value)))
         await node.channels.send("room.a", 2)
-        matched = counted(monkeypatch, channels, "matches")
+        matched = [
+            counted(monkeypatch, module, "matches")
+            for module in (channel_members, channel_receivers)
+        ]
         assert await node.channels.send("room.a", 0, to_self=False) == 0
         assert await node.channels.send("room.a", 3) == 1
         await until(lambda: len(got) == 5)
-        assert not matched
+        assert not any(matched)
         await node.channels.leave("room.a")
         await node.channels.send("room.a", 4)
         await until(lambda: len(got) == 6)

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from clusterkit import Config, Middleware, aio, call, shortcuts
-from clusterkit.aio import same_thread_bridge
+from clusterkit.aio.same_thread.calls import FirstTry
 from clusterkit.durable.output_gate import OutputGate
 from clusterkit.errors import (
     CallingSelf,
@@ -226,7 +226,7 @@ async def test_a_call_ends_with_its_node(sqlite_url, taken):
 @on_asyncio
 async def test_an_answered_call_needs_no_garbage_collector(sqlite_url, taken):
     def tries():
-        return sum(type(o) is same_thread_bridge._FirstTry for o in gc.get_objects())
+        return sum(type(o) is FirstTry for o in gc.get_objects())
 
     async with host(sqlite_url) as node:
         gc.disable()

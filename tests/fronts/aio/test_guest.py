@@ -20,7 +20,7 @@ import uvloop
 
 import clusterkit
 from clusterkit import GenServer, aio, call, cast, shortcuts, testing
-from clusterkit.aio import driver
+from clusterkit.aio.same_thread import driver
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.runtime.process.loop import PASS_SECONDS
 from clusterkit.testing import on_trio

@@ -109,7 +109,7 @@ async def test_a_read_in_another_thread_stores_nothing_for_the_node():
             lambda: found.append(node.owner("key")),
         ]
         assert [from_a_thread(read) for read in reads] == [None] * 3
-        assert (effects._members, node.channels._members) == (None, {})
+        assert (effects._members, node.channels._members.cached) == (None, {})
         assert found == [("a",), node.ring, node.info]
         await trio.lowlevel.checkpoint()
 

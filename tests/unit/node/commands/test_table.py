@@ -14,12 +14,8 @@ from clusterkit.cli.parsing.command_table import (
 from clusterkit.errors import ConfigError
 from clusterkit.node.commands.server import CommandServer
 from clusterkit.node.commands.specs.command import Where, WordKind
-from clusterkit.node.commands.specs.table import (
-    MEMBER_QUERIES,
-    OPERATIONS,
-    RING_CHANGES,
-    RING_QUERIES,
-)
+from clusterkit.node.commands.specs.ring import RING_CHANGES, RING_QUERIES
+from clusterkit.node.commands.specs.table import MEMBER_QUERIES, OPERATIONS
 
 ASKED = {c.handler: c for c in COMMANDS.values() if c.where is Where.NODE}
 COMMON = {flag for o in (*CONNECTION_OPTIONS, *OUTPUT_OPTIONS) for flag in o.flags}

@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.aio.driver import EpollDriver, best_driver
-from clusterkit.aio.loop_binding import bind_loop
+from clusterkit.aio.same_thread.driver import EpollDriver, best_driver
+from clusterkit.aio.same_thread.loop_binding import bind_loop
 from clusterkit.bridge.creation import refuse_gevent
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.cluster.platform import Platform

@@ -16,7 +16,7 @@ import trio
 from clusterkit.actors.grant import job_futures
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
-from clusterkit.aio.same_thread_bridge import (
+from clusterkit.aio.same_thread.bridge import (
     SameThreadBridge,
     SameThreadReferences,
     in_actor,

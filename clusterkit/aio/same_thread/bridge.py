@@ -29,11 +29,11 @@ from clusterkit.actors.call_options import CallOptions, checked_timeout
 from clusterkit.actors.turn import current_turn
 from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.bridge import IN_HANDLER, AsyncioReferences, Bridge
+from clusterkit.aio.same_thread.calls import AwaitedCall, FirstTry, SlowCall, resolve
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import (
     ENDED,
     BridgeRequest,
-    Call,
     RunAsync,
     RunEagerly,
     RunSync,
@@ -45,7 +45,6 @@ from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.names import OWNER
 from clusterkit.runtime.process.handler_code import waiting_task
 from clusterkit.runtime.send.durable_call import DurableCall
-from clusterkit.runtime.send.pending_calls import Pending
 from clusterkit.runtime.send.resends import REFUSALS
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.messages import CAST
@@ -53,14 +52,14 @@ from clusterkit.wire.values.encoded import IMMUTABLE, are_immutable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-    from contextvars import Context
 
     from clusterkit.aio.callback_queue import CallbackQueue, RequestWaiter
-    from clusterkit.aio.driver import Driver
+    from clusterkit.aio.same_thread.driver import Driver
     from clusterkit.bridge.requests import Target
     from clusterkit.bridge.thread import NodeThread
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Envelope, Wait
+    from clusterkit.runtime.send.pending_calls import Pending
 
 NESTED_LOOP: Final = (
     "this handler holds up the node while it runs a nested asyncio loop, so that loop "
@@ -291,13 +290,13 @@ class SameThreadBridge(Bridge):
             args, kwargs = self.copier.arguments(event, args, kwargs)
         call = DurableCall(runtime, actor, event, runtime.now(), options)
         queued = sender.queue_first_try(
-            owner, call, args, kwargs, _FirstTry, is_mutable=is_mutable
+            owner, call, args, kwargs, FirstTry, is_mutable=is_mutable
         )
         if queued is None:
             call.close()
             return await self.call_generally(node, actor, event, args, kwargs, options)
         queued.request = None  # `over` may set it during the wait
-        first: _FirstTry = queued
+        first: FirstTry = queued
         first.bridge, first.owner, first.call = self, owner, call
         first.args, first.kwargs, first.context = args, kwargs, copy_context()
         first.future = loop.create_future()
@@ -312,12 +311,12 @@ class SameThreadBridge(Bridge):
             raise
         return first.value if first.request is None else first.request.outcome()
 
-    def continue_generally(self, first: _FirstTry) -> None:
+    def continue_generally(self, first: FirstTry) -> None:
         """Let a request repeat or end a durable call whose first try has failed."""
         message = (OWNER, first.actor), first.event, first.args, first.kwargs
-        request = first.request = _SlowCall(self._runtime, *message, None, self.copier)
+        request = first.request = SlowCall(self._runtime, *message, None, self.copier)
         request.owner, request.sent = first.owner, (first, first.call.began)
-        request.on_done = partial(_resolve, first.future)
+        request.on_done = partial(resolve, first.future)
         request.advance(self._nursery(first.owner))
         request.sent = first.error = None  # breaks reference cycles
 
@@ -371,7 +370,7 @@ class SameThreadBridge(Bridge):
 
     def make(self) -> Pending:
         """Return an empty entry for the pending calls."""
-        pending = _AwaitedCall()
+        pending = AwaitedCall()
         pending.future = None
         pending.runtime = runtime = self._runtime
         pending.copier = None if in_actor.get() is runtime else self._thread.copier
@@ -420,7 +419,7 @@ class SameThreadBridge(Bridge):
         is_durable = isinstance(timeout, CallOptions)
         is_copied = sent is None and not is_durable and self._is_local(node, actor)
         values = (args, kwargs) if is_copied else copier.message(event, args, kwargs)
-        call = _SlowCall(runtime, (node, actor), event, *values, seconds, copier)
+        call = SlowCall(runtime, (node, actor), event, *values, seconds, copier)
         call.owner, call.sent = self._owner(), sent
         return await self.execute(call)
 
@@ -520,101 +519,10 @@ class SameThreadReferences(AsyncioReferences):
         self._same_thread.cast_nowait((node, actor), *message)
 
 
-class _AwaitedCall(Pending):
-    """A call that has taken the fast path, and for which an asyncio task waits."""
-
-    __slots__ = ("copier", "future", "runtime")
-
-    copier: Copier | None
-    future: asyncio.Future[None] | None
-    runtime: Runtime
-
-    def over(self) -> None:
-        """Wake the task, since the call has ended."""
-        if self.copier is not None and self.peer is self.runtime.here:
-            try:  # now, before the actor's next message can change it
-                self.value = self.copier.value(self.value)
-            except ClusterError as error:
-                self.error = error
-        if self.future is not None:
-            _resolve(self.future)
-
-
-class _FirstTry(Pending):
-    """The try of a durable call that has taken the fast path.
-
-    Attributes:
-        context: The caller's context variables.
-        request: What continues the call after this try has failed; otherwise None.
-    """
-
-    __slots__ = ("args", "bridge", "call", "context", "future", "kwargs", "request")
-
-    args: Sequence[Any]
-    bridge: SameThreadBridge
-    call: DurableCall
-    context: Context
-    future: asyncio.Future[None]
-    kwargs: Mapping[str, Any]
-    request: _SlowCall | None
-
-    def over(self) -> None:
-        """End the call, or pass it on at once, so that repeats keep their order."""
-        if self.error is None:
-            self.peer.dependents -= 1
-            self.call.close()
-            _resolve(self.future)
-        else:
-            self.context.run(self.bridge.continue_generally, self)
-
-
 def _is_nested() -> bool:
     """Return whether a loop runs within a pass of trio. An eager task is there without one."""
     names = [frame.f_code.co_name for frame, _ in walk_stack(None)]
     return "_run_once" in takewhile(lambda name: name not in _PASSES, names)
-
-
-def _resolve(future: asyncio.Future[None]) -> None:
-    if not future.done():
-        try:  # noqa: SIM105 - faster than `suppress`
-            future.set_result(None)
-        except RuntimeError:  # the loop is closed, and its tasks with it
-            pass
-
-
-class _SlowCall(Call):
-    """A call from the node's own thread that the fast path could not complete.
-
-    Attributes:
-        owner: The trio task that counts as the caller.
-        sent: The attempt that failed on the fast path and its start time, or None.
-    """
-
-    __slots__ = ("owner", "sent")
-
-    owner: trio.lowlevel.Task
-    sent: tuple[Pending, float] | None
-
-    def begin(self, nursery: trio.Nursery) -> None:
-        """Send the call, or handle the failure of its first attempt."""
-        self._nursery = nursery
-        if self.sent is None:
-            self._send_generally()
-        else:
-            first, self._began = self.sent
-            self.continue_after(first)
-
-    def _make_envelope(self) -> Envelope:
-        envelope = super()._make_envelope()
-        envelope.caller = self.owner
-        if self.sent is not None and isinstance(first := self.sent[0], _FirstTry):
-            envelope.make_durable(first.call)
-        return envelope
-
-    def _make(self) -> Pending:
-        pending = super()._make()
-        pending.owner = self.owner
-        return pending
 
 
 class _AttributingNursery:

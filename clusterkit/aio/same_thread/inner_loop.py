@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.aio.loop_binding import bind_loop, start_task
+from clusterkit.aio.same_thread.loop_binding import bind_loop, start_task
 from clusterkit.bridge.loop_on_demand import given_loop, may_start_loop
 
 if TYPE_CHECKING:
