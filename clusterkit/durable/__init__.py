@@ -3,17 +3,17 @@
 `entities/` places and moves all entities; this package adds what makes one durable. This
 package and `sagas/` form one layer, and import each other: a load resumes an entity's
 tasks, and a task stores its steps through its entity's commits. In this package, only
-`activation.py`, `host.py` and `posts/delivery.py` import `sagas/`. The class that users
-write is in `actors/durable.py`.
+`activation.py`, `host.py`, `loading.py` and `posts/delivery.py` import `sagas/`. The class
+that users write is in `actors/durable.py`.
 
 The state of a durable entity is one row of the store. The row has a *revision* (the
 column `version`), which each commit compares and raises. So of two hosts that run the
 same entity, only one can commit. A *run* of an entity lasts from a load until the
 instance ends.
 
-**A load** begins a run. One query reads many entities. For each it gets the state, the
-revision, and the rows of every `LoadSubquery`, such as stored answers and task records. All
-of these show the store at the same moment. Then `init` runs as the first turn.
+**A load** begins a run (`loading.py`). One query reads many entities. For each it gets the
+state, the revision, and the rows of every `LoadSubquery`, such as stored answers and task
+records. All of these show the store at the same moment. Then `init` runs as the first turn.
 
 **A turn** is one run of a handler, for one message. It replaces an actor's `dispatch` and
 `complete`.

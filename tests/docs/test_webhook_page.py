@@ -15,7 +15,7 @@ import trio
 
 from clusterkit import Limit, TaskRunning, now
 from clusterkit.durable.posts.post_poller import MAX_BACKLOG
-from clusterkit.sagas import lines
+from clusterkit.sagas.queues import lines
 from clusterkit.testing import simulated
 
 from .checkouts import ROOT, Checkout, script

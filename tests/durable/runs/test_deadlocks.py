@@ -86,7 +86,7 @@ async def test_a_retry_outlasts_a_crash_and_leaves_the_run_waiting(sim, monkeypa
     accounts = await Accounts(reentrant=False, credit=credit).start(sim)
     await ring(accounts, 2)
     with monkeypatch.context() as patch:
-        patch.setattr("clusterkit.sagas.deadlocks.search_again", lambda *_: None)
+        patch.setattr("clusterkit.sagas.queues.deadlocks.search_again", lambda *_: None)
         patch.setattr("clusterkit.sagas.attempts.open_next", lambda *_: None)
         await Release(sim).tasks("retry", of="account/0")
         await sim.crash("a")

@@ -12,7 +12,8 @@ from clusterkit.actors.tasks.run_keys import new_key
 from clusterkit.durable.posts import post_poller
 from clusterkit.durable.posts.post import Content, run_key_of
 from clusterkit.errors import MailboxFull, TaskRunning
-from clusterkit.sagas import lines, result_waits
+from clusterkit.sagas import result_waits
+from clusterkit.sagas.queues import lines
 from clusterkit.store.tasks.line_rows import lowest_id
 from clusterkit.testing import simulated
 from clusterkit.wire.frame import pack

@@ -5,7 +5,7 @@ import trio
 
 from clusterkit import Limit
 from clusterkit.metrics import Metrics
-from clusterkit.sagas import line_count
+from clusterkit.sagas.queues import line_count
 from tests.durable.limits.queues import queue
 from tests.durable.tasks.sagas import STORE, once
 

@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from clusterkit.errors import DecodeError
 from clusterkit.sagas.lifecycle import HURRY, RUNNING
+from clusterkit.sagas.queues.wait_statements import read_open_steps, read_records
 from clusterkit.sagas.task_record import parse_tail
-from clusterkit.sagas.wait_statements import read_open_steps, read_records
 from clusterkit.store.batch import BATCH
 from clusterkit.store.tasks.record_rows import (
     PARKED,

@@ -24,8 +24,8 @@ from clusterkit.actors.turn import WAKE
 from clusterkit.errors import ClusterError
 from clusterkit.names import OWNER
 from clusterkit.runtime.faults import describe
-from clusterkit.sagas.deadlocks import held_steps
-from clusterkit.sagas.wait_graph import RunId, RunWaits, WaitGraph
+from clusterkit.sagas.queues.deadlocks import held_steps
+from clusterkit.sagas.queues.wait_graph import RunId, RunWaits, WaitGraph
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from clusterkit.actors.tasks.methods import TaskSpec
     from clusterkit.durable.host import DurableHost
     from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.queues.wait_graph import WaitEdge
     from clusterkit.sagas.task_record import TaskRecord
-    from clusterkit.sagas.wait_graph import WaitEdge
 
 TIMEOUT: Final = 5.0
 """Seconds within which an entity must accept the report of a cycle.
