@@ -19,7 +19,7 @@ PATIENCE = "clusterkit.runtime.process.ordered_restart.PATIENCE"
 
 
 @contextmanager
-def cluster(page):
+def cluster(page, slow="w"):
     """Open the page of `a`. A later `init` of `w` on `b` waits for `go`, and raises `error`."""
     scene = SimpleNamespace(go=trio.Event(), error=None, starts=0)
 
@@ -28,14 +28,14 @@ def cluster(page):
 
         async def init(self):
             scene.starts += 1
-            if scene.starts > 1:
+            if scene.starts > len(slow):
                 await scene.go.wait()
             if scene.error:
                 raise scene.error
 
     @asynccontextmanager
     async def site():
-        actors = {"w": Slow, "idle": Idler}
+        actors = dict.fromkeys(slow, Slow) | {"idle": Idler}
         async with (
             running("a", config=PATIENT) as a,
             running("b", config=PATIENT, actors=actors, seeds=[a.address]) as scene.b,
@@ -88,6 +88,24 @@ def test_a_slow_action_leaves_other_dialogs_alone(page, error, outcome):
         assert scene.b.phase == "running"
         page.click("#yes")
         expect(notice(page, "Drain b")).to_contain_text("begun")
+
+
+def test_many_slow_actions_leave_connections_for_pictures_and_other_actions(
+    page, monkeypatch
+):
+    monkeypatch.setattr(PATIENCE, 600)
+    with cluster(page, slow="uvwxyz") as scene:
+        for name in "uvwxyz":
+            confirm(page, f"Restart {name} on b")
+            page.keyboard.press("Escape")
+        expect(page.locator("#actors .pill")).to_have_text(["restarting"] * 6)
+        confirm(page, "Pause idle on b")
+        expect(notice(page, "Pause idle on b")).to_contain_text("done")
+        expect(notice(page, "Restart u on b")).to_contain_text(
+            "Not confirmed: the page waits only for the latest 4 actions"
+        )
+        scene.call(scene.go.set)
+        expect(notice(page, "Restart z on b")).to_contain_text("done")
 
 
 def test_a_restart_that_goes_on_is_described_truly(page, monkeypatch):
