@@ -2,7 +2,7 @@
 
 import pytest
 
-from clusterkit.durable import activation, reminders
+from clusterkit.durable import loading, reminders
 from clusterkit.durable.intents import Intent
 from clusterkit.sagas import once_ids
 from tests.durable.rules import returns, returns_later
@@ -26,7 +26,7 @@ RULES = {
         {"faults": ("kill",), "ways": ("reminder",), "failures": 0, "cancels": False},
     ),
     "a post with an intent comes first": (
-        returns(activation, "repeat_first"),
+        returns(loading, "repeat_first"),
         "confirmed 1",
         {"faults": ("kill",), "ways": ("post-race",)},
     ),
