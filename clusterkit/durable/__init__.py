@@ -30,7 +30,7 @@ records. All of these show the store at the same moment. Then `init` runs as the
 
 1. `committer.py` takes the waiting turns of many entities. The turns of one entity become
    one `Commit`: the last state, and the rows of every `CommitStatement`.
-2. `tables.py` writes the batch in one transaction (`store/compare_and_set.py`). An entity's
+2. `tables.py` writes the batch in one transaction (`store/state/compare_and_set.py`). An entity's
    state and rows are written together, and only if its revision is unchanged. Turns that
    have changed nothing need only a *check*, which reads the revision.
 3. The gate then *confirms* the turns: it runs their callbacks and sends their answers. If
@@ -44,7 +44,7 @@ and its messages to channels also wait for them (`earlier_turns`).
 **A feature with rows of its own**, such as `posts/`, `sagas/`, `logs.py` or
 `reminders.py`, does this:
 
-- It declares its table in `store/schema.py`, and removes a key's rows in `store/erasure.py`.
+- It declares its table in `store/setup/schema.py`, and removes a key's rows in `store/erasure.py`.
 - It writes through a `CommitStatement`. `Turn.add` takes a row at once, and
   `Turn.add_source` asks for rows when the commit begins.
 - It acts on the outside world in `Turn.after_commit`. If the handler raises, the turn

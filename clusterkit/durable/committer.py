@@ -22,7 +22,7 @@ import trio
 
 from clusterkit.durable.tables import KEEP, Commit
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
-from clusterkit.store.batch import BATCH, BATCH_BYTES, BatchSize
+from clusterkit.store.state.batch import BATCH, BATCH_BYTES, BatchSize
 from clusterkit.trio_internals import park, unpark
 
 if TYPE_CHECKING:

@@ -10,9 +10,9 @@ import trio
 
 from clusterkit.actors.durable import indexes_of
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
-from clusterkit.store.index_build import build
-from clusterkit.store.indexes import StoredIndex
-from clusterkit.store.pages import read_index
+from clusterkit.store.search.index_build import build
+from clusterkit.store.search.indexes import StoredIndex
+from clusterkit.store.search.pages import read_index
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from clusterkit.entities.kind import HostedKind
     from clusterkit.store.database import Database
-    from clusterkit.store.pages import IndexPage
+    from clusterkit.store.search.pages import IndexPage
     from clusterkit.wire.state.index import Index
 
 logger = logging.getLogger("clusterkit.store")

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.durable.turn import Turn
 from clusterkit.errors import ConfigError
-from clusterkit.store.schema import INTENTS
-from clusterkit.store.statements import CommitStatement, LoadSubquery, given_ctids
+from clusterkit.store.setup.schema import INTENTS
+from clusterkit.store.state.statements import CommitStatement, LoadSubquery, given_ctids
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -20,7 +20,7 @@ from clusterkit.errors import (
     NoSuchEntity,
     StoreError,
 )
-from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.state.statements import LoadSubquery
 from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
 from clusterkit.store.tasks.record_rows import PARKED, task_name
 from clusterkit.store.tasks.step_rows import OPEN, Step, parse_id, parse_step

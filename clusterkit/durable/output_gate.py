@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from clusterkit.durable.turn import RowSource, Turn
     from clusterkit.store.engine import Row
     from clusterkit.store.limits.pauses import PauseChange
-    from clusterkit.store.statements import CommitStatement
+    from clusterkit.store.state.statements import CommitStatement
 
 MAX_TURNS: Final = 1000
 MAX_BYTES: Final = 4 * MIB

@@ -1,7 +1,7 @@
 """`Tables`: the requests by which a host loads, commits and checks durable entities.
 
 Each request serves a batch of entities. The SQL that creates the tables is in
-`store.schema`, and `answers.expiry` deletes expired answers.
+`store.setup.schema`, and `answers.expiry` deletes expired answers.
 """
 
 from __future__ import annotations
@@ -18,27 +18,29 @@ from clusterkit.durable.answers.expiry import prune_regularly
 from clusterkit.durable.answers.statements import CALLERS, KEYS, PAGES
 from clusterkit.durable.intents import STORED_INTENTS
 from clusterkit.errors import StoreDown, StoreError
-from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
-from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.engine import OneStatement
 from clusterkit.store.limits.pauses import PauseChange, change
-from clusterkit.store.load_query import read_snapshots, read_subquery, read_versions
 from clusterkit.store.logs import view_upgrade
 from clusterkit.store.logs.rows import HEADS, read_pages
-from clusterkit.store.rows import MAX_KIND, check_text
-from clusterkit.store.schema import (
+from clusterkit.store.setup.preparation import add_view, may_write, prepare_addition
+from clusterkit.store.setup.schema import (
     DURABLE,
     INTENTS,
     LOGS,
     OUTCOMES,
     TASKS,
     Addition,
-    add_view,
-    may_write,
-    prepare_addition,
 )
-from clusterkit.store.statements import execute_for
+from clusterkit.store.state.batch import BatchQueue
+from clusterkit.store.state.compare_and_set import Save, holds, stamp_for
+from clusterkit.store.state.load_query import (
+    read_snapshots,
+    read_subquery,
+    read_versions,
+)
+from clusterkit.store.state.rows import MAX_KIND, check_text
+from clusterkit.store.state.statements import execute_for
 from clusterkit.store.tasks.line_rows import LineRequest, read_first
 from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
 from clusterkit.structured_logging import log
@@ -48,9 +50,9 @@ if TYPE_CHECKING:
     from random import Random
 
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.load_query import KeySnapshot
     from clusterkit.store.logs.rows import PageRequest
-    from clusterkit.store.statements import CommitStatement, LoadSubquery
+    from clusterkit.store.state.load_query import KeySnapshot
+    from clusterkit.store.state.statements import CommitStatement, LoadSubquery
     from clusterkit.store.store import Store
 
 logger = logging.getLogger("clusterkit.entities")

@@ -20,8 +20,8 @@ import trio
 
 from clusterkit.errors import Stale, StoreDown, StoreError
 from clusterkit.stalls import AwakeTimeout
-from clusterkit.store.scan import Scan
-from clusterkit.store.schema import TICKERS
+from clusterkit.store.search.scan import Scan
+from clusterkit.store.setup.schema import TICKERS
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 import trio
 
-from clusterkit.store.batch import BATCH_BYTES, BatchQueue
+from clusterkit.store.state.batch import BATCH_BYTES, BatchQueue
 
 if TYPE_CHECKING:
     from collections.abc import Callable

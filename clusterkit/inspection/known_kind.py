@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.errors import NoSuchActor
-from clusterkit.store.pages import read_keys
+from clusterkit.store.search.pages import read_keys
 
 if TYPE_CHECKING:
     from collections.abc import Callable

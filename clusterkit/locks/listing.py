@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.locks.jobs.rows import ONCE, REPEATED, SCHEDULE
 from clusterkit.locks.status import LockStatus, status_of
-from clusterkit.store.scan import after
+from clusterkit.store.search.scan import after
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction

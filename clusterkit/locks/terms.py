@@ -12,7 +12,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.errors.refused_input import out_of_range
 from clusterkit.frozen import frozen
 from clusterkit.names import check_timeout, to_seconds
-from clusterkit.store.rows import check_text
+from clusterkit.store.state.rows import check_text
 
 if TYPE_CHECKING:
     from clusterkit.names import Duration

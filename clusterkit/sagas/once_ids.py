@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.clock import SECOND
 from clusterkit.errors import ConfigError
 from clusterkit.sagas.steps.step_try import current_try
-from clusterkit.store.rows import check_text
+from clusterkit.store.state.rows import check_text
 
 if TYPE_CHECKING:
     from clusterkit.durable.intents import Intent

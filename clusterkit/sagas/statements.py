@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from clusterkit.entities.reminders.rows import COUNTS
-from clusterkit.store.statements import (
+from clusterkit.store.state.statements import (
     CommitStatement,
     given_ctids,
     matching_ctids,

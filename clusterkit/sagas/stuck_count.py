@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.store.schema import EXPIRING
+from clusterkit.store.setup.schema import EXPIRING
 from clusterkit.store.tasks.indexes import FAILING_INDEX, IS_FAILING
 from clusterkit.store.tasks.step_rows import FAILING, NEVER, STUCK
 

@@ -43,7 +43,7 @@ from clusterkit.store.engine import (
     ReadOnly,
     Unavailable,
 )
-from clusterkit.store.schema import prepare
+from clusterkit.store.setup.preparation import prepare
 from clusterkit.store.time_limit import TimeLimit
 from clusterkit.structured_logging import LogThrottle, log
 

@@ -275,7 +275,7 @@ def real_engine(location: StoreLocation, timeout: float) -> Engine:
         ConfigError: The driver is missing or unfit, or refuses the URL.
     """
     if location.engine == "sqlite":
-        from clusterkit.store.sqlite import SqliteEngine  # noqa: PLC0415
+        from clusterkit.store.sqlite.engine import SqliteEngine  # noqa: PLC0415
 
         return SqliteEngine(location)
     try:

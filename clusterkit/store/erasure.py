@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.store.answer_rows import erase_answers
 from clusterkit.store.limits.transaction import erase_waits
 from clusterkit.store.logs.rows import discard
-from clusterkit.store.schema import (
+from clusterkit.store.setup.preparation import exists, may_write
+from clusterkit.store.setup.schema import (
     COPY,
     CRON,
     INTENTS,
@@ -15,15 +16,13 @@ from clusterkit.store.schema import (
     NEXT,
     OUTCOMES,
     TICKERS,
-    exists,
     extra_range,
-    may_write,
 )
 from clusterkit.store.tasks.alarm_rows import ALARMS
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.schema import Addition
+    from clusterkit.store.setup.schema import Addition
 
 # A reminder may have extra rows, for its cron line and its next time.
 _EXTRA_REMINDERS: Final = "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high"

@@ -22,8 +22,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import trio
 
 from clusterkit.errors import StoreError
-from clusterkit.store.compare_and_set import KEPT_US
-from clusterkit.store.schema import EXPIRING, OUTCOMES, may_write
+from clusterkit.store.setup.preparation import may_write
+from clusterkit.store.setup.schema import EXPIRING, OUTCOMES
+from clusterkit.store.state.compare_and_set import KEPT_US
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

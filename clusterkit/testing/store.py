@@ -18,7 +18,7 @@ from clusterkit.errors import ConfigError, DecodeError, StoreError, StoreFull
 from clusterkit.names import Duration, to_seconds
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import READS, Attempt, Unavailable
-from clusterkit.store.sqlite import run_work
+from clusterkit.store.sqlite.engine import run_work
 from clusterkit.store.tasks.record_rows import task_name
 from clusterkit.store.tasks.step_rows import FAILING, STUCK, parse_id, parse_step
 

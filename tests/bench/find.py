@@ -20,9 +20,9 @@ import trio
 
 from clusterkit import DurableEntity, call
 from clusterkit.actors.durable import indexes_of
-from clusterkit.store.index_build import build
-from clusterkit.store.indexes import StoredIndex
-from clusterkit.store.pages import read_index, read_keys
+from clusterkit.store.search.index_build import build
+from clusterkit.store.search.indexes import StoredIndex
+from clusterkit.store.search.pages import read_index, read_keys
 from tests.store.nodes import node_with
 from tests.store.postgres import Postgres, find_programs
 

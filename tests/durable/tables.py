@@ -3,7 +3,7 @@
 from contextlib import asynccontextmanager
 
 from clusterkit.durable.tables import KEEP, Commit, Tables
-from clusterkit.store.statements import CommitStatement
+from clusterkit.store.state.statements import CommitStatement
 from tests.store.nodes import node_with
 
 LATER = 2**62

@@ -10,7 +10,8 @@ import trio
 from clusterkit.store.engine import Transaction
 from clusterkit.store.logs import cleaner
 from clusterkit.store.logs.cleaner import _START, MAX_BYTES, MAX_ENTRIES, _remove_some
-from clusterkit.store.schema import LOGS, prepare_addition
+from clusterkit.store.setup.preparation import prepare_addition
+from clusterkit.store.setup.schema import LOGS
 from tests.durable.diaries import STORE, once
 from tests.promises import Promise
 from tests.store.nodes import node_with

@@ -9,9 +9,9 @@ from clusterkit import DurableEntity, aio, call
 from clusterkit.entities.reminders import repairs
 from clusterkit.errors import StoreReadOnly
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.indexes import index_script
 from clusterkit.store.logs.rows import PageRequest, read_heads, read_pages
-from clusterkit.store.schema import script
+from clusterkit.store.search.indexes import index_script
+from clusterkit.store.setup.preparation import script
 from tests.durable.diaries import Pages
 from tests.durable.journals import Journal, Plain, Steps
 from tests.fronts.aio.running import HERE, on_asyncio

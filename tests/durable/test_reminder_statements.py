@@ -7,7 +7,7 @@ import pytest
 from clusterkit.clock import SECOND
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import Schedule
-from clusterkit.store.schema import CRON
+from clusterkit.store.setup.schema import CRON
 from tests.durable.tables import opened
 from tests.promises import Promise
 

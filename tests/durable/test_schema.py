@@ -7,7 +7,6 @@ import pytest
 
 from clusterkit.durable.answers.statements import ANSWERED
 from clusterkit.errors import StoreError, StoreReadOnly
-from clusterkit.store.check import check
 from clusterkit.store.dialect import (
     DURABLE_TABLES,
     INTENT_TABLES,
@@ -20,7 +19,8 @@ from clusterkit.store.dialect import (
     Dialect,
 )
 from clusterkit.store.location import parse_location
-from clusterkit.store.schema import script
+from clusterkit.store.setup.check import check
+from clusterkit.store.setup.preparation import script
 from tests.durable.tables import LATER, LOGGED, commit, opened
 from tests.promises import Promise
 from tests.store.backups import documented_pattern

@@ -16,9 +16,9 @@ from clusterkit.durable.reminders import reminder_rows
 from clusterkit.durable.tables import KEEP, Commit
 from clusterkit.entities.reminders.rows import ReminderRow
 from clusterkit.errors import Stale, StoreDown, StoreError
-from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.engine import Unavailable
-from clusterkit.store.statements import CommitStatement
+from clusterkit.store.state.compare_and_set import KEPT_US
+from clusterkit.store.state.statements import CommitStatement
 from clusterkit.store.sweep import sweep
 from tests.durable.tables import LATER, LOGGED, commit, opened
 from tests.promises import Promise

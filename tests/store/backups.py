@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.schema import script
+from clusterkit.store.setup.preparation import script
 
 PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "backups.md"
 

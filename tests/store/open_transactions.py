@@ -6,7 +6,8 @@ import pytest
 
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction
-from clusterkit.store.schema import ADDITIONS, script
+from clusterkit.store.setup.preparation import script
+from clusterkit.store.setup.schema import ADDITIONS
 
 ENTRIES = """select sum(pg_stat_get_xact_tuples_returned(oid)) from pg_class
 where relnamespace = cast('{schema}' as regnamespace)"""

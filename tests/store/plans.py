@@ -12,8 +12,8 @@ import threading
 from pathlib import Path
 
 import clusterkit
-from clusterkit.store.compare_and_set import SaveBatch
 from clusterkit.store.engine import Query, Transaction
+from clusterkit.store.state.compare_and_set import SaveBatch
 
 MAX_ROWS = 5_000
 """Rows that one scan may visit. A page has 1,000, and each filled group 20,000 or more."""

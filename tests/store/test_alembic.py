@@ -14,8 +14,8 @@ from alembic.migration import MigrationContext
 from alembic.runtime import plugins
 
 from clusterkit.store.dialect import PAUSE_TABLES, Dialect
-from clusterkit.store.indexes import index_script
-from clusterkit.store.schema import script
+from clusterkit.store.search.indexes import index_script
+from clusterkit.store.setup.preparation import script
 from clusterkit.transactions import alembic_plugin, once_table
 
 TOP = Path(__file__).parents[2]

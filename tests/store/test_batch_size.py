@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from clusterkit.store.batch import BATCH, BatchSize
+from clusterkit.store.state.batch import BATCH, BatchSize
 
 TIMEOUT = 4.5
 

@@ -10,10 +10,10 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.durable.answers.statements import CALLERS
 from clusterkit.errors import StoreDown
-from clusterkit.store import batch
 from clusterkit.store.engine import Attempt
-from clusterkit.store.load_query import read_snapshots
 from clusterkit.store.pool import Pool
+from clusterkit.store.state import batch
+from clusterkit.store.state.load_query import read_snapshots
 from clusterkit.store.tasks.loads import TASK_RECORDS
 from clusterkit.testing import simulated
 from tests.store.nodes import node_with, together

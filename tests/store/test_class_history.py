@@ -23,7 +23,7 @@ from clusterkit import (
 )
 from clusterkit.cli.entity.next_release import NextRelease
 from clusterkit.errors import DecodeError, RemoteFault, StoreDown, StoreFull
-from clusterkit.store.history_rows import CLASSES, read_history, update_history
+from clusterkit.store.state.history_rows import CLASSES, read_history, update_history
 from clusterkit.testing import simulated
 from tests.fronts.aio.running import HERE, on_asyncio
 from tests.store.fixtures import TOP

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 import clusterkit
-from clusterkit.store.compare_and_set import Save, SaveBatch
-from clusterkit.store.statements import CommitStatement
+from clusterkit.store.state.compare_and_set import Save, SaveBatch
+from clusterkit.store.state.statements import CommitStatement
 from tests.store.open_transactions import store  # noqa: F401
 
 BACKLOG = 5_000

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from clusterkit.errors import LockTimeout
-from clusterkit.store import lease_clock
+from clusterkit.store.sqlite import lease_clock
 from clusterkit.store.sweep import sweep
 from tests.store.nodes import node_with
 

@@ -7,7 +7,7 @@ import pytest
 from clusterkit.durable.answers.statements import ANSWERED, FORGOTTEN
 from clusterkit.durable.tables import Tables
 from clusterkit.errors import Stale
-from clusterkit.store.compare_and_set import KEPT_US, Save, SaveBatch
+from clusterkit.store.state.compare_and_set import KEPT_US, Save, SaveBatch
 from tests.promises import Promise
 from tests.store.nodes import node_with
 

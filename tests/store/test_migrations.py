@@ -13,12 +13,19 @@ import trio
 
 from clusterkit import DurableEntity, Limit, saga
 from clusterkit.errors import StoreError
-from clusterkit.store import migrations
-from clusterkit.store.check import check
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.location import parse_location
-from clusterkit.store.migrations import MIGRATIONS, NUMBER, QUEUES, Migration, migrate
-from clusterkit.store.schema import LIMITS, prepare_addition, script
+from clusterkit.store.setup import migrations
+from clusterkit.store.setup.check import check
+from clusterkit.store.setup.migrations import (
+    MIGRATIONS,
+    NUMBER,
+    QUEUES,
+    Migration,
+    migrate,
+)
+from clusterkit.store.setup.preparation import prepare_addition, script
+from clusterkit.store.setup.schema import LIMITS
 from tests.durable.kept_stores import execute, until_rows
 from tests.store.nodes import node_with, together
 from tests.store.pgbouncer import PgBouncer

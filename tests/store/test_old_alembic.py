@@ -7,9 +7,9 @@ import psycopg
 import pytest
 
 from clusterkit.errors import ConfigError
-from clusterkit.store import risks
-from clusterkit.store.check import check
 from clusterkit.store.location import parse_location
+from clusterkit.store.setup import risks
+from clusterkit.store.setup.check import check
 from tests.store.nodes import node_with
 
 TABLE = "create table alembic_version (version_num text)"

@@ -14,11 +14,11 @@ import trio
 
 from clusterkit import aio, blocking
 from clusterkit.errors import ConfigError, StoreDown
-from clusterkit.store.check import check_offline
 from clusterkit.store.engine import LoginFailed, Unavailable
 from clusterkit.store.location import parse_location
 from clusterkit.store.postgres import password
 from clusterkit.store.postgres.primary import Primary, _start_thread
+from clusterkit.store.setup.check import check_offline
 from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
 from tests.store.postgres import Postgres, _template, find_programs

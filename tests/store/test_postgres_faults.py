@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from clusterkit.errors import StoreDown, StoreFull
-from clusterkit.store.compare_and_set import Save, SaveBatch, find_saved
+from clusterkit.store.state.compare_and_set import Save, SaveBatch, find_saved
 from tests.promises import Promise
 from tests.store.faults import saving
 from tests.store.nodes import ROUNDS, node_with, together

@@ -14,8 +14,9 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, create_cluster
-from clusterkit.store.migrations import QUEUES
-from clusterkit.store.schema import ADDITIONS, SQL_ID_INDEX, prepare_addition
+from clusterkit.store.setup.migrations import QUEUES
+from clusterkit.store.setup.preparation import prepare_addition
+from clusterkit.store.setup.schema import ADDITIONS, SQL_ID_INDEX
 from tests.durable.posts.backlogs import until_gone
 from tests.operation.cli.conftest import cli, home, start_node  # noqa: F401
 from tests.store import plans
@@ -65,11 +66,11 @@ NOT_RUN = {
     plans.OF_DJANGO: "`django_app/test_query_plans.py` checks it.",
     r"^transactions/": "It runs on the application's connection.",
     r"^sagas/once_ids.py": "An error prints it for an operator.",
-    r"^store/sequences.py\S+ (select moved|select max.id. from ck_|update)": (
+    r"^store/setup/sequences.py\S+ (select moved|select max.id. from ck_|update)": (
         "It runs once, after logical replication."
     ),
     r"insert into ck_format": "It runs before the tables have rows.",
-    r"^store/migrations.py\S+ insert": "Likewise, in this test.",
+    r"^store/setup/migrations.py\S+ insert": "Likewise, in this test.",
     r"max\(due\) - … from ck_post": "Only the simulator runs it.",
     r"select min\(pause\)": "Only the simulator runs it.",
     r"limit :page\) failing": "It needs a store without the index.",

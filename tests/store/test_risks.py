@@ -9,9 +9,9 @@ import trio
 
 from clusterkit import Config
 from clusterkit.errors import NotSaved
-from clusterkit.store import risks
-from clusterkit.store.check import check
 from clusterkit.store.location import parse_location
+from clusterkit.store.setup import risks
+from clusterkit.store.setup.check import check
 from tests.durable.diaries import Diary
 from tests.entities.carts import Cart
 from tests.marks import few_seeds

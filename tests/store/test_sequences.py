@@ -8,9 +8,9 @@ import trio
 
 from clusterkit import DurableEntity, Log, blocking, call
 from clusterkit.errors import StoreError
-from clusterkit.store.check import check
 from clusterkit.store.location import parse_location
-from clusterkit.store.sequences import PROBES
+from clusterkit.store.setup.check import check
+from clusterkit.store.setup.sequences import PROBES
 from tests.store.nodes import node_with
 from tests.store.postgres import Postgres
 from tests.waiting import until

@@ -5,8 +5,8 @@ import trio
 
 from clusterkit import Config
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreFull
-from clusterkit.store import batch
 from clusterkit.store.clock_guard import PROBATION
+from clusterkit.store.state import batch
 from clusterkit.testing import simulate
 from tests.marks import few_seeds
 from tests.promises import Promise

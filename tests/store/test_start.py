@@ -9,7 +9,7 @@ import pytest
 
 from clusterkit.errors import ConfigError, StoreError, StoreReadOnly
 from clusterkit.store.dialect import TABLES, Dialect
-from clusterkit.store.schema import script
+from clusterkit.store.setup.preparation import script
 from tests.promises import Promise
 from tests.store.nodes import node_with, together
 

@@ -76,7 +76,7 @@ async def test_updates_of_two_nodes_all_count(store, store_url):
 
 
 async def test_iteration_and_clear_go_page_by_page(store, monkeypatch):
-    for module in ("scan", "table"):
+    for module in ("search.scan", "table"):
         monkeypatch.setattr(f"clusterkit.store.{module}.PAGE", 2)
     table, other = store.table("t"), store.table("t2")
     keys = ["", "B", "a", "a\x01", "a%", "a_", "ab", "b", "é", "\uffff", "🔑"]

@@ -5,7 +5,7 @@ from itertools import product
 import pytest
 
 from clusterkit.errors import DecodeError
-from clusterkit.store.rows import MAX_KEY
+from clusterkit.store.state.rows import MAX_KEY
 from clusterkit.store.tasks.record_rows import Parent, is_child, task_name
 from clusterkit.store.tasks.step_rows import (
     STUCK,

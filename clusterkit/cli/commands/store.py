@@ -13,12 +13,12 @@ from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.printer import OK, result_line
 from clusterkit.cli.run.actors import load_entity_classes, look_here_first
 from clusterkit.cli.run.settings import run_settings
-from clusterkit.store.check import check
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.indexes import StoredIndex, index_script
 from clusterkit.store.location import parse_location
-from clusterkit.store.migrations import MIGRATIONS
-from clusterkit.store.schema import script
+from clusterkit.store.search.indexes import StoredIndex, index_script
+from clusterkit.store.setup.check import check
+from clusterkit.store.setup.migrations import MIGRATIONS
+from clusterkit.store.setup.preparation import script
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -26,7 +26,7 @@ from clusterkit.net.disk import MAX_FILE, read_regular
 from clusterkit.node.offline_file import StatusFile
 from clusterkit.node.startup_plan import planned
 from clusterkit.settings.table import ROWS
-from clusterkit.store.check import check_offline
+from clusterkit.store.setup.check import check_offline
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

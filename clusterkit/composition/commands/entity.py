@@ -10,7 +10,7 @@ from clusterkit.composition.commands.listing import prefix_in
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.sender import ask
 from clusterkit.node.commands.paging import limit_in
-from clusterkit.store.pages import read_kinds
+from clusterkit.store.search.pages import read_kinds
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

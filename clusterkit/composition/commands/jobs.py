@@ -20,7 +20,7 @@ from clusterkit.node.commands.paging import (
 from clusterkit.node.commands.specs.listings import JOBS
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.runtime.redaction import redact_error
-from clusterkit.store.rows import check_text
+from clusterkit.store.state.rows import check_text
 
 logger = logging.getLogger("clusterkit.locks")
 

@@ -11,7 +11,8 @@ import re
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from clusterkit.store.answer_rows import TASK_KEY_LIFE
-from clusterkit.store.schema import TASKS, exists, may_write
+from clusterkit.store.setup.preparation import exists, may_write
+from clusterkit.store.setup.schema import TASKS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

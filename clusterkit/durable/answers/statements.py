@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.store.statements import CommitStatement, LoadSubquery, given_ctids
+from clusterkit.store.state.statements import CommitStatement, LoadSubquery, given_ctids
 
 KNOWN_KEYS: Final = 256
 """The most idempotency keys that a load returns."""

@@ -16,7 +16,7 @@ from clusterkit.durable.posts.post import UNFINISHED, Post
 from clusterkit.durable.posts.reads import HAS_FAILED
 from clusterkit.errors import StoreError
 from clusterkit.runtime.process.loop import CALLBACK
-from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.state.statements import LoadSubquery
 
 if TYPE_CHECKING:
     from clusterkit.durable.activation import DurableActivation

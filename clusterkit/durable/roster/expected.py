@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.durable.roster.others import OtherHosts
     from clusterkit.entities.host import EntityHost
-    from clusterkit.store.host_rows import HostRow
+    from clusterkit.store.state.host_rows import HostRow
 
 MAX_EXPECTED: Final = 10.0
 """The most seconds for which a new host expects others, apart from outages of the store. The

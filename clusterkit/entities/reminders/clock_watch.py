@@ -18,8 +18,8 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.repairs import row_kinds
 from clusterkit.entities.reminders.schedule import corrected
 from clusterkit.errors import StoreError
-from clusterkit.store.batch import BATCH
 from clusterkit.store.clock_guard import TOLERANCE, horizon
+from clusterkit.store.state.batch import BATCH
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.failures import HELD_REMINDER_TRY
 from clusterkit.entities.reminders import sql
-from clusterkit.store.batch import BATCH
+from clusterkit.store.state.batch import BATCH
 
 if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost

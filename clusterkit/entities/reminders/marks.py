@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Final
 
 from clusterkit.entities.reminders.schedule import NEVER, Schedule, Timing
-from clusterkit.store.schema import SEPARATOR
+from clusterkit.store.setup.schema import SEPARATOR
 
 MARK: Final = SEPARATOR
 """The name of a mark is the name of its reminder plus this suffix."""

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from clusterkit.entities.reminders.schedule import MAX_FAILURES
 from clusterkit.entities.reminders.sql import of_ids
 from clusterkit.store.logs.anchors import ANCHOR
-from clusterkit.store.schema import CRON, NEXT, SEPARATOR, extra_range
+from clusterkit.store.setup.schema import CRON, NEXT, SEPARATOR, extra_range
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

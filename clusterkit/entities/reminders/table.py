@@ -12,8 +12,8 @@ from clusterkit.clock import SECOND
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.arguments import checked_timing
 from clusterkit.entities.reminders.clock_watch import ClockWatch
-from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import JUMP, ClockGuard
+from clusterkit.store.state.batch import BatchQueue
 from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:

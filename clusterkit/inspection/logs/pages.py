@@ -20,7 +20,7 @@ from clusterkit.errors import BadArguments, ClusterError
 from clusterkit.inspection.request import admit
 from clusterkit.store.logs.anchors import LIVE
 from clusterkit.store.logs.rows import is_usable, read_heads
-from clusterkit.store.statements import to_json
+from clusterkit.store.state.statements import to_json
 from clusterkit.wire.state.schema import errors_without_values
 
 if TYPE_CHECKING:
@@ -232,7 +232,7 @@ def write_entries(
     """Run a statement that finds the `number`, `at` and `data` of entries in `given`."""
     engine = transaction.dialect.engine
     given: dict[str, Any]
-    if engine == "sqlite":  # as one value; see `store.compare_and_set`
+    if engine == "sqlite":  # as one value; see `store.state.compare_and_set`
         places, data = [], bytearray()
         for number, at, row in entries:
             places.append((number, at, len(data) + 1, len(row)))

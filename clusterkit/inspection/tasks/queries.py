@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.sagas.task_record import TAIL, parse_tail
-from clusterkit.store.schema import EXPIRING, exists
+from clusterkit.store.setup.preparation import exists
+from clusterkit.store.setup.schema import EXPIRING
 from clusterkit.store.tasks import step_rows as rows
 from clusterkit.store.tasks.indexes import (
     FAILING_INDEX,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
+from clusterkit.store.state.batch import BatchQueue
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import StoreError
-from clusterkit.store.index_build import build_or_warn
+from clusterkit.store.search.index_build import build_or_warn
 from clusterkit.store.tasks.indexes import IS_IN_LINE, LINE_INDEX
 from clusterkit.store.tasks.record_rows import RUN
 

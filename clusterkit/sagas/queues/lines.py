@@ -27,7 +27,7 @@ from clusterkit.sagas.lifecycle import TaskEvent
 from clusterkit.sagas.statements import DELETED, INSERTED
 from clusterkit.sagas.task_outcome import keep_cancelled
 from clusterkit.sagas.task_record import NO_LINE, RunQueue, TaskRecord
-from clusterkit.store.schema import OUTCOMES
+from clusterkit.store.setup.schema import OUTCOMES
 from clusterkit.store.tasks.line_rows import (
     SPAN,
     WAITING_RUNS,

@@ -23,7 +23,7 @@ from clusterkit.errors import DecodeError
 from clusterkit.sagas.lifecycle import HURRY, RUNNING
 from clusterkit.sagas.queues.wait_statements import read_open_steps, read_records
 from clusterkit.sagas.task_record import parse_tail
-from clusterkit.store.batch import BATCH
+from clusterkit.store.state.batch import BATCH
 from clusterkit.store.tasks.record_rows import (
     PARKED,
     UNDOES,

@@ -6,7 +6,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.sagas.task_record import TAIL
-from clusterkit.store.statements import to_json
+from clusterkit.store.state.statements import to_json
 from clusterkit.store.tasks.record_rows import PARKED, UNDOES, WITH_STEPS
 from clusterkit.store.tasks.step_rows import END, HEADER_BYTES, open_range
 

@@ -24,7 +24,7 @@ from clusterkit.sagas.lifecycle import (
     TaskEvent,
     transition,
 )
-from clusterkit.store.statements import execute_for
+from clusterkit.store.state.statements import execute_for
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from clusterkit.entities.reminders.scheduler import POLL, ReminderScheduler
 from clusterkit.entities.reminders.sql import next_claims
 from clusterkit.errors import StoreError
 from clusterkit.names import OWNER
-from clusterkit.store.index_build import build_or_warn
+from clusterkit.store.search.index_build import build_or_warn
 from clusterkit.store.tasks.alarm_rows import ALARMS
 from clusterkit.store.tasks.indexes import (
     ACTIVE_INDEX,

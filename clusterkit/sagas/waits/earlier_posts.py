@@ -23,7 +23,7 @@ from clusterkit.clock import SECOND
 from clusterkit.durable.posts.reads import HAS_FAILED
 from clusterkit.errors import StoreError
 from clusterkit.runtime.faults import describe
-from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.state.statements import LoadSubquery
 from clusterkit.store.tasks.step_rows import NEVER
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ import trio
 from clusterkit.errors import StoreError
 from clusterkit.store.logs.anchors import INTACT
 from clusterkit.store.logs.rows import is_usable, repair_or_discard
-from clusterkit.store.statements import given_ctids, to_json
+from clusterkit.store.state.statements import given_ctids, to_json
 from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
 from clusterkit.structured_logging import log
 

@@ -24,8 +24,9 @@ from clusterkit.store.logs.anchors import (
     KEY_LIVES,
     LIVE,
 )
-from clusterkit.store.schema import LOGS, may_write
-from clusterkit.store.statements import (
+from clusterkit.store.setup.preparation import may_write
+from clusterkit.store.setup.schema import LOGS
+from clusterkit.store.state.statements import (
     CommitStatement,
     LoadSubquery,
     given_ctids,

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 from zlib import crc32
 
-from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.state.statements import LoadSubquery
 from clusterkit.store.tasks.record_rows import task_name
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.store.statements import LoadSubquery
+from clusterkit.store.state.statements import LoadSubquery
 
 PROGRESS: Final = {"state": str, "attempt": int, "unfinished": int, "crashes": int}
 COLUMNS: Final = {"id": int, "name": str, "task_key": str, **PROGRESS, "data": bytes}

@@ -2,7 +2,7 @@
 
 Each row has a sort key in an index, its *position*: the code of each field, and then the
 entity's key. A field's *code* is a letter for the type, the value, and NUL. So the rows with
-equal leading fields are one range of bytes, sorted by the other fields. `store.indexes`
+equal leading fields are one range of bytes, sorted by the other fields. `store.search.indexes`
 computes the same codes in SQL.
 """
 

@@ -16,7 +16,7 @@ from clusterkit.store import sweep
 from clusterkit.store.clock_guard import DOUBT, PROBATION, ClockGuard
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction
-from clusterkit.store.schema import script
+from clusterkit.store.setup.preparation import script
 from clusterkit.testing import simulated
 from tests.durable.answers.shops import Shop, prune_now
 from tests.durable.tables import commit, opened
@@ -70,7 +70,7 @@ async def test_a_host_adds_the_index_to_an_older_store(store_url, monkeypatch):
 async def test_a_large_file_is_left_to_an_administrator(
     sqlite_url, monkeypatch, caplog
 ):
-    monkeypatch.setattr("clusterkit.store.index_build.SQLITE_BUILD_ROWS", 5)
+    monkeypatch.setattr("clusterkit.store.search.index_build.SQLITE_BUILD_ROWS", 5)
     async with opened(sqlite_url) as (tables, database):
         await drop_index(database)
         await commit(tables, "a", rows={ANSWERED: ROWS})

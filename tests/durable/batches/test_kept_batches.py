@@ -13,7 +13,7 @@ import trio
 
 from clusterkit import DurableEntity, Limit, Rejected, call, saga
 from clusterkit.errors import StepFailed
-from clusterkit.store.migrations import NUMBER
+from clusterkit.store.setup.migrations import NUMBER
 from tests.durable.kept_stores import execute, killed_after, main, until_rows
 from tests.promises import Promise
 from tests.store.nodes import node_with, together

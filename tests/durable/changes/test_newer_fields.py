@@ -14,7 +14,7 @@ import trio
 from clusterkit import create_cluster
 from clusterkit.cli.entity.next_release import NextRelease
 from clusterkit.errors import NewerState
-from clusterkit.store.history_rows import read_history, update_history
+from clusterkit.store.state.history_rows import read_history, update_history
 from tests.durable.changes.carts import New, Old, release
 from tests.durable.diaries import STORE, once
 from tests.durable.hosts import COOKIE, Hosts, environment, until_hosted_by

@@ -13,7 +13,7 @@ import pytest
 from clusterkit import DurableEntity, StatefulEntity, create_cluster
 from clusterkit.cli.entity.next_release import NextRelease
 from clusterkit.errors import StoreError
-from clusterkit.store.history_rows import read_history, update_history
+from clusterkit.store.state.history_rows import read_history, update_history
 from tests.durable.diaries import STORE, once
 from tests.durable.hosts import COOKIE, ROOT, Hosts, until_hosted_by
 

@@ -9,8 +9,8 @@ import pytest
 from clusterkit import DurableEntity, call
 from clusterkit.actors.durable import indexes_of
 from clusterkit.durable import indexes
-from clusterkit.store import index_build
-from clusterkit.store.indexes import StoredIndex
+from clusterkit.store.search import index_build
+from clusterkit.store.search.indexes import StoredIndex
 from tests.store.nodes import node_with
 
 

@@ -6,8 +6,8 @@ from trio.to_thread import run_sync
 from clusterkit import DurableEntity, Middleware, Rejected, blocking, call
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.inspection import deletion
-from clusterkit.store import schema
 from clusterkit.store.dialect import Dialect
+from clusterkit.store.setup import schema
 from clusterkit.testing import simulated
 from tests.core.clients.counters import client_of
 from tests.store.nodes import node_with

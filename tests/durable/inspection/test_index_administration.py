@@ -6,8 +6,8 @@ import pytest
 
 from clusterkit.errors import StoreError
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.indexes import index_script
-from clusterkit.store.schema import script
+from clusterkit.store.search.indexes import index_script
+from clusterkit.store.setup.preparation import script
 from tests.durable.inspection.indexed_stores import (
     STORED,
     Order,

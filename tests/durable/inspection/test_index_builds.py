@@ -19,8 +19,8 @@ import trio
 from clusterkit.durable import indexes
 from clusterkit.errors import StoreDown, StoreError
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.indexes import index_script
-from clusterkit.store.schema import script
+from clusterkit.store.search.indexes import index_script
+from clusterkit.store.setup.preparation import script
 from clusterkit.testing import simulated
 from tests.durable.hosts import Hosts
 from tests.durable.inspection.indexed_stores import (

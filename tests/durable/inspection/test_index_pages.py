@@ -10,10 +10,10 @@ from zoneinfo import ZoneInfo
 from clusterkit import DurableEntity
 from clusterkit.actors.durable import indexes_of
 from clusterkit.actors.stateful import state_codec
-from clusterkit.store.index_build import build
-from clusterkit.store.indexes import StoredIndex
-from clusterkit.store.pages import read_index, read_keys, read_kinds
-from clusterkit.store.schema import add_view
+from clusterkit.store.search.index_build import build
+from clusterkit.store.search.indexes import StoredIndex
+from clusterkit.store.search.pages import read_index, read_keys, read_kinds
+from clusterkit.store.setup.preparation import add_view
 from tests.store.nodes import node_with
 
 

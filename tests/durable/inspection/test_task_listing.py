@@ -14,7 +14,8 @@ from clusterkit.inspection.tasks.queries import TaskFilter, count_failing
 from clusterkit.inspection.tasks.repair import batch_in, select_named
 from clusterkit.inspection.tasks.views import with_run
 from clusterkit.sagas.task_state import LiveRun
-from clusterkit.store.schema import ADDITIONS, prepare, prepare_addition
+from clusterkit.store.setup.preparation import prepare, prepare_addition
+from clusterkit.store.setup.schema import ADDITIONS
 from clusterkit.store.tasks.record_rows import Parent
 from clusterkit.store.tasks.step_rows import STUCK, Step
 from tests.store.limits.queues import in_memory, transaction_of

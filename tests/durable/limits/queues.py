@@ -4,7 +4,7 @@ from math import inf
 
 import trio
 
-from clusterkit.store.schema import exists
+from clusterkit.store.setup.preparation import exists
 from tests.durable.tasks.sagas import Saga
 
 

@@ -9,7 +9,7 @@ from clusterkit import Limit
 from clusterkit.sagas.limits import broker
 from clusterkit.store.dialect import LIMIT_TABLES, Dialect
 from clusterkit.store.limits.rows import Numbers
-from clusterkit.store.schema import script
+from clusterkit.store.setup.preparation import script
 from tests.durable.limits.jobs import ENTITIES, two_hosts
 from tests.durable.limits.tries import ONE, ask, broker_of, reach, until, use
 from tests.durable.tasks.sagas import STORE, Saga, events, once

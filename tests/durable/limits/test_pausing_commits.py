@@ -5,8 +5,8 @@ from functools import partial
 import trio
 
 from clusterkit import DurableEntity, Limit, call, saga
-from clusterkit.store.compare_and_set import Save, save_with
 from clusterkit.store.postgres.engine import TRANSACTIONS
+from clusterkit.store.state.compare_and_set import Save, save_with
 from tests.durable.limits.tries import ONE, ask, reach, until
 from tests.store.nodes import node_with, together
 

@@ -3,7 +3,7 @@
 import trio
 
 from clusterkit import StatefulEntity, call, cast
-from clusterkit.store.host_rows import read_hosts
+from clusterkit.store.state.host_rows import read_hosts
 from tests.durable.roster.rules import PODS
 
 PLANS = {

@@ -7,7 +7,7 @@ from math import inf
 import pytest
 
 from clusterkit.durable.roster.decision import Sight, decide, seconds_to_wait
-from clusterkit.store.host_rows import HostRow, HostWait, ListedHost
+from clusterkit.store.state.host_rows import HostRow, HostWait, ListedHost
 
 KIND = "mail"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterkit.store import host_rows
+from clusterkit.store.state import host_rows
 from tests.promises import Promise
 from tests.store.nodes import node_with
 

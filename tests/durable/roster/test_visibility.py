@@ -9,7 +9,7 @@ from clusterkit.durable.roster.roster import Roster
 from clusterkit.metrics import Metrics
 from clusterkit.node.commands.entities import list_entities
 from clusterkit.node.commands.specs.command import View
-from clusterkit.store.host_rows import HostWait
+from clusterkit.store.state.host_rows import HostWait
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.durable.roster.apps import Idler

@@ -7,7 +7,7 @@ from functools import partial
 
 import trio
 
-from clusterkit.store.load_query import read_subquery
+from clusterkit.store.state.load_query import read_subquery
 from clusterkit.store.tasks.line_rows import (
     SPAN,
     LineRequest,

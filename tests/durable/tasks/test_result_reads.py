@@ -3,7 +3,8 @@
 from contextlib import closing
 
 from clusterkit.sagas.result_waits import _select_latest
-from clusterkit.store.schema import ADDITIONS, prepare, prepare_addition
+from clusterkit.store.setup.preparation import prepare, prepare_addition
+from clusterkit.store.setup.schema import ADDITIONS
 from tests.store.limits.queues import in_memory, transaction_of
 from tests.store.nodes import node_with
 

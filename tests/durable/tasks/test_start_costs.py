@@ -3,8 +3,9 @@
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import COUNTS
 from clusterkit.sagas.recovery import unknown_tasks
-from clusterkit.store.index_build import build
-from clusterkit.store.schema import ADDITIONS, prepare_addition
+from clusterkit.store.search.index_build import build
+from clusterkit.store.setup.preparation import prepare_addition
+from clusterkit.store.setup.schema import ADDITIONS
 from clusterkit.store.tasks.indexes import ACTIVE_INDEX, ALARM_INDEX, PARKED_INDEX
 from tests.store.nodes import node_with
 

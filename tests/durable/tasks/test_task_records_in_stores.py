@@ -16,10 +16,10 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.durable.tables import Tables
 from clusterkit.errors import StoreError
-from clusterkit.store.check import check
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.location import parse_location
-from clusterkit.store.schema import script
+from clusterkit.store.setup.check import check
+from clusterkit.store.setup.preparation import script
 from tests.durable import kept_stores as without_tasks
 from tests.promises import Promise
 from tests.store.nodes import node_with, together

@@ -11,8 +11,8 @@ from sqlalchemy import create_engine
 
 from clusterkit import DurableEntity, blocking, call
 from clusterkit.errors import ConfigError
-from clusterkit.store import schema
 from clusterkit.store.dialect import Dialect
+from clusterkit.store.setup import preparation, schema
 
 
 class Basket(DurableEntity[list[int]], kind="basket"):
@@ -47,7 +47,7 @@ class Database:
             self.table = "ck_post"
             with closing(sqlite3.connect(self.url)) as db:
                 db.execute("pragma synchronous = off")
-                db.executescript(schema.script(Dialect(engine, "ck_")))
+                db.executescript(preparation.script(Dialect(engine, "ck_")))
             return
         self._server = server = request.getfixturevalue("postgres")
         self.url, name = server.url(), server.fresh_name()

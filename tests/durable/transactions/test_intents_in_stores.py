@@ -20,7 +20,7 @@ from clusterkit.entities.failures import HELD_REMINDER
 from clusterkit.sagas import repairs
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.erasure import Erasure
-from clusterkit.store.schema import script
+from clusterkit.store.setup.preparation import script
 from tests.durable.kept_stores import main
 from tests.promises import Promise
 from tests.store.nodes import node_with

@@ -13,7 +13,7 @@ from clusterkit import DurableEntity, aio, call
 from clusterkit.durable.posts.post import SET_ASIDE, UNFINISHED
 from clusterkit.entities.failures import MAX_TRIES
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.schema import script
+from clusterkit.store.setup.preparation import script
 from tests.promises import Promise
 from tests.store.nodes import node_with
 from tests.waiting import until

@@ -17,8 +17,8 @@ from sqlalchemy.util import await_only, greenlet_spawn
 
 from clusterkit import aio, blocking
 from clusterkit.errors import ConfigError
-from clusterkit.store import schema
 from clusterkit.store.dialect import Dialect
+from clusterkit.store.setup import schema
 from tests.durable.transactions.applications import alchemy_url
 from tests.durable.transactions.databases import Basket, Undone
 from tests.promises import Promise

@@ -10,8 +10,8 @@ import trio
 from clusterkit import DurableEntity, TaskRun, task
 from clusterkit.durable.posts import scan, sql_poller
 from clusterkit.errors import StoreReadOnly
-from clusterkit.store import index_build
 from clusterkit.store.database import Database
+from clusterkit.store.search import index_build
 from tests.durable.posts.backlogs import LATER, insert
 from tests.durable.posts.logs import (
     STORE,

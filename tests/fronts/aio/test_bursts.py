@@ -29,7 +29,7 @@ from clusterkit.errors import (
     NodeDown,
     StreamClosed,
 )
-from clusterkit.store.scan import LARGEST
+from clusterkit.store.search.scan import LARGEST
 from clusterkit.wire.stream_flow_control import CHUNK_COST
 from tests.fronts.aio.running import HERE, in_thread_and_loop, on_asyncio, until
 

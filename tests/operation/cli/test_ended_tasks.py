@@ -6,7 +6,7 @@ from secrets import token_urlsafe
 import pytest
 
 from clusterkit import Config, DurableEntity, call, task
-from clusterkit.store.rows import MAX_KEY
+from clusterkit.store.state.rows import MAX_KEY
 from tests.hostile_text import HOSTILE, assert_is_only_text
 from tests.operation.cli.listings import Guard, both, eventually, stored_tasks
 from tests.operation.cli.orders import reserve

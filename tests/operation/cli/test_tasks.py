@@ -14,7 +14,7 @@ from clusterkit.entities import failures
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.inspection.tasks import listing as task_list
 from clusterkit.inspection.tasks.queries import TaskFilter
-from clusterkit.store.index_build import build
+from clusterkit.store.search.index_build import build
 from clusterkit.store.tasks import step_rows
 from clusterkit.store.tasks.indexes import FAILING_INDEX
 from clusterkit.store.tasks.step_rows import Step, step_id

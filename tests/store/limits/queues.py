@@ -9,7 +9,8 @@ from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction
 from clusterkit.store.limits.rows import LiveHosts, SlotRequest, Times, Waiter, WaitRow
 from clusterkit.store.limits.transaction import serve
-from clusterkit.store.schema import LIMITS, prepare, prepare_addition
+from clusterkit.store.setup.preparation import prepare, prepare_addition
+from clusterkit.store.setup.schema import LIMITS
 
 SECOND = 1_000_000
 INSTANT = 1 / SECOND

@@ -7,7 +7,7 @@ import pytest
 from clusterkit.store.limits import rule, usage
 from clusterkit.store.limits.pauses import PauseChange, change
 from clusterkit.store.limits.rows import Numbers, SlotRequest, digest
-from clusterkit.store.migrations import QUEUES
+from clusterkit.store.setup.migrations import QUEUES
 from tests.store.limits.queues import (
     SECOND,
     Queue,

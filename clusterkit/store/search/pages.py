@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.store.scan import after as key_after
-from clusterkit.store.statements import to_json
+from clusterkit.store.search.scan import after as key_after
+from clusterkit.store.state.statements import to_json
 from clusterkit.wire.state.index import ABOVE_ALL, FIRST_CODE, LACKING, NO_STATE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.indexes import StoredIndex
+    from clusterkit.store.search.indexes import StoredIndex
 
 MOST_BYTES: Final = 1024 * 1024
 """Most bytes of values in a page of an index. A page always has its first value, even if

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.store.sql_views import statements
+from clusterkit.store.setup.sql_views import statements
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -22,23 +22,23 @@ from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError, StoreReadOnly
 from clusterkit.errors.refused_input import past_limit
 from clusterkit.names import key_text
-from clusterkit.store.batch import BatchQueue
-from clusterkit.store.compare_and_set import (
+from clusterkit.store.engine import OneStatement
+from clusterkit.store.state.batch import BatchQueue
+from clusterkit.store.state.compare_and_set import (
     Save,
     SaveBatch,
     find_saved,
     save_with,
     stamp_for,
 )
-from clusterkit.store.engine import OneStatement
-from clusterkit.store.load_query import read_snapshots
+from clusterkit.store.state.load_query import read_snapshots
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.store.compare_and_set import AfterSaves, Versioned
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
+    from clusterkit.store.state.compare_and_set import AfterSaves, Versioned
 
 R = TypeVar("R")
 

@@ -33,8 +33,8 @@ from clusterkit.errors import ConfigError, StoreError, StoreFull, StoreReadOnly
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import READS, Attempt, Transaction, Unavailable
-from clusterkit.store.lease_clock import MachineClock
 from clusterkit.store.pool import Pool
+from clusterkit.store.sqlite.lease_clock import MachineClock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

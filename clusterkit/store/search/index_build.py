@@ -18,13 +18,13 @@ import trio
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Unavailable
-from clusterkit.store.schema import add_view
+from clusterkit.store.setup.preparation import add_view
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
-    from clusterkit.store.indexes import TableIndex
+    from clusterkit.store.search.indexes import TableIndex
 
 logger = logging.getLogger("clusterkit.store")
 

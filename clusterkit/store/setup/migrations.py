@@ -160,7 +160,7 @@ MIGRATIONS: Final = (QUEUES,)
 async def migrate(database: Database, needed: Migration = QUEUES) -> None:
     """Make one attempt at each migration up to `needed` that the store lacks.
 
-    The tables that the migrations change must already exist; see `schema.prepare_addition`.
+    The tables that the migrations change must already exist; see `preparation.prepare_addition`.
     A failed attempt does not count as an outage of the store.
 
     Raises:

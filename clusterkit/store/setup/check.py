@@ -10,10 +10,14 @@ from random import SystemRandom
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
-from clusterkit.store import migrations, schema
 from clusterkit.store.database import Database
 from clusterkit.store.engine import real_engine
-from clusterkit.store.risks import ServerSettings, alembic_warnings, snapshot_warnings
+from clusterkit.store.setup import migrations, preparation, schema
+from clusterkit.store.setup.risks import (
+    ServerSettings,
+    alembic_warnings,
+    snapshot_warnings,
+)
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Engine, Transaction
@@ -85,8 +89,8 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
         return found
 
     def examine(transaction: Transaction) -> str:
-        existed = schema.exists(transaction)
-        store_id = schema.prepare(transaction, str(location))
+        existed = preparation.exists(transaction)
+        store_id = preparation.prepare(transaction, str(location))
         if not existed:
             raise _RollBack
         return store_id
@@ -102,7 +106,7 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
         with suppress(_RollBack):
             found |= {"id": await database.transact(examine), "format": schema.FORMAT}
             found["durable"] = await database.transact(
-                partial(schema.format_of, schema.DURABLE)
+                partial(preparation.format_of, schema.DURABLE)
             )
             [(found["migration"],)] = await database.read(migrations.NUMBER)
             found["warnings"] += await _durable_warnings(database)
@@ -118,7 +122,7 @@ async def _durable_warnings(database: Database) -> list[str]:
     """
 
     def examine(addition: schema.Addition, transaction: Transaction) -> None:
-        schema.prepare_addition(
+        preparation.prepare_addition(
             addition, transaction, str(database.location), dry_run=True
         )
         raise _RollBack

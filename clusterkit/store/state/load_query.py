@@ -10,14 +10,14 @@ import json
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.store.compare_and_set import DELETED
-from clusterkit.store.statements import to_json
+from clusterkit.store.state.compare_and_set import DELETED
+from clusterkit.store.state.statements import to_json
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.statements import LoadSubquery
+    from clusterkit.store.state.statements import LoadSubquery
 
 _WANTED: Final = {
     "postgresql": """select now, kind, key, n - 1 as n

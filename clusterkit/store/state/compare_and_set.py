@@ -20,14 +20,14 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from clusterkit.store.engine import Query
-from clusterkit.store.statements import to_json
+from clusterkit.store.state.statements import to_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from clusterkit.store.dialect import Dialect
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.statements import CommitStatement
+    from clusterkit.store.state.statements import CommitStatement
 
 KEPT_US: Final = 86_400_000_000
 """Microseconds for which a tombstone or an unused lock is kept before the sweep may remove

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Generic, Self, TypeVar, cast
 import trio
 
 from clusterkit.errors import ClusterError, DecodeError
-from clusterkit.store.rows import check_text
+from clusterkit.store.state.rows import check_text
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -2,7 +2,7 @@
 
 `store check` reports all of these risks, and also an old snapshot that holds up the vacuum.
 A running node logs only the settings under which a failover can lose commits. If the old
-Alembic manages the store's database, `schema.prepare` refuses the store.
+Alembic manages the store's database, `preparation.prepare` refuses the store.
 """
 
 from __future__ import annotations

@@ -1,0 +1,1 @@
+"""The engine for a SQLite file, and its clock for leases."""
