@@ -27,16 +27,19 @@ from clusterkit.clock import EPOCH
 from clusterkit.errors import ConfigError, DecodeError
 from clusterkit.errors.refused_input import out_of_range
 from clusterkit.frozen import frozen
-from clusterkit.wire.values.annotated_classes import Annotation
-from clusterkit.wire.values.class_codecs import Conversion
-from clusterkit.wire.values.registration import register_annotation, register_conversion
+from clusterkit.values.classes.annotated_classes import Annotation
+from clusterkit.values.classes.class_codecs import Conversion
+from clusterkit.values.classes.registration import (
+    register_annotation,
+    register_conversion,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from clusterkit.actors.durable import DurableBackend, DurableEntity
     from clusterkit.actors.server import GenServer
-    from clusterkit.wire.state.entry import EntryCodec
+    from clusterkit.values.rows.entry import EntryCodec
 
 T = TypeVar("T")
 
@@ -185,7 +188,7 @@ class Log(Generic[T]):
         return self._new_codec(self._owner)
 
     def _new_codec(self, cls: type) -> EntryCodec:
-        from clusterkit.wire.state.entry import EntryCodec  # noqa: PLC0415 - slow to import
+        from clusterkit.values.rows.entry import EntryCodec  # noqa: PLC0415 - slow to import
 
         codec = EntryCodec(
             self._entry_type,

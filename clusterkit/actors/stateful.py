@@ -21,11 +21,11 @@ from clusterkit.actors.logs import checked_version
 from clusterkit.actors.no_process import NoProcess
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.errors import ConfigError
-from clusterkit.wire.values.registration import register_state
-from clusterkit.wire.values.state_versions import EntityClass
+from clusterkit.values.changes.state_versions import EntityClass
+from clusterkit.values.classes.registration import register_state
 
 if TYPE_CHECKING:
-    from clusterkit.wire.state.row import StateCodec
+    from clusterkit.values.rows.row import StateCodec
 
 S = TypeVar("S")
 
@@ -135,7 +135,7 @@ def state_codec(cls: type[StatefulEntity[Any]]) -> StateCodec:
 
 def new_codec(cls: type[StatefulEntity[Any]], annotation: Any) -> StateCodec:
     """Return a codec for the states of a class, without checking it."""
-    from clusterkit.wire.state.row import StateCodec  # noqa: PLC0415 - slow to import
+    from clusterkit.values.rows.row import StateCodec  # noqa: PLC0415 - slow to import
 
     migrate = None if cls.migrate is StatefulEntity.migrate else cls.migrate
     version, hides = cls._clusterkit_version, is_secret(cls, None)

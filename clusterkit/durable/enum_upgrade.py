@@ -25,9 +25,9 @@ from clusterkit.entities.field_history import MEMBERS
 from clusterkit.errors import Rejected, StoreError
 from clusterkit.errors.cluster_error import hierarchy
 from clusterkit.introspection import annotations_of
-from clusterkit.wire.values.annotated_classes import is_ours
-from clusterkit.wire.values.members import enums_in, prints_otherwise
-from clusterkit.wire.values.registration import is_registered, known_classes
+from clusterkit.values.classes.annotated_classes import is_ours
+from clusterkit.values.classes.members import enums_in, prints_otherwise
+from clusterkit.values.classes.registration import is_registered, known_classes
 
 if TYPE_CHECKING:
     from collections.abc import Collection

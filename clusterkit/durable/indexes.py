@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.kind import HostedKind
     from clusterkit.store.database import Database
     from clusterkit.store.search.pages import IndexPage
-    from clusterkit.wire.state.index import Index
+    from clusterkit.values.rows.index import Index
 
 logger = logging.getLogger("clusterkit.store")
 

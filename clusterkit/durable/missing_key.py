@@ -24,7 +24,7 @@ from clusterkit.store.state.statements import LoadSubquery
 from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
 from clusterkit.store.tasks.record_rows import PARKED, task_name
 from clusterkit.store.tasks.step_rows import OPEN, Step, parse_id, parse_step
-from clusterkit.wire.state.row import parse_row
+from clusterkit.values.rows.row import parse_row
 
 if TYPE_CHECKING:
     from clusterkit.durable.host import DurableHost

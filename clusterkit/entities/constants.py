@@ -20,8 +20,8 @@ from weakref import WeakKeyDictionary
 
 from clusterkit.actors.handlers import DecoratedMethod
 from clusterkit.errors import EncodeError
-from clusterkit.wire.state.schema import shown
-from clusterkit.wire.values.mutable import is_mutable, record_fields
+from clusterkit.values.mutable import is_mutable, record_fields
+from clusterkit.values.rows.schema import shown
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

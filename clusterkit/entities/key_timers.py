@@ -24,11 +24,11 @@ from clusterkit.entities.timer_index import KeyTimer, TimerIndex, are_equal
 from clusterkit.errors import EncodeError, MessageTooLarge
 from clusterkit.runtime.process.loop import INFO
 from clusterkit.runtime.process.mailbox import Fired, Heard
+from clusterkit.values.classes.members import for_method
+from clusterkit.values.classes.registration import adopt_classes, annotations_in
+from clusterkit.values.validation import Undecodable
 from clusterkit.wire.messages import KIND
-from clusterkit.wire.validation import Undecodable
-from clusterkit.wire.values.members import for_method
-from clusterkit.wire.values.registration import adopt_classes, annotations_in
-from clusterkit.wire.values.stream_values import decode_value, encode_value
+from clusterkit.wire.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable

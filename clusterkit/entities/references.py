@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.runtime.process.handler_code import MethodContext, waiting_task
-from clusterkit.wire.messages import LEAVES
+from clusterkit.values.mutable import LEAVES
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence

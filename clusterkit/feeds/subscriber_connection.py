@@ -31,7 +31,7 @@ from clusterkit.names import MAX_WHO
 from clusterkit.runtime.faults import fault_forms
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import feeds as items, messages as m
-from clusterkit.wire.values.stream_values import CHUNK_ROOM
+from clusterkit.wire.stream_values import CHUNK_ROOM
 
 if TYPE_CHECKING:
     from clusterkit.actors.stream import Stream

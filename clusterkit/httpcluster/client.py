@@ -16,7 +16,7 @@ from clusterkit.httpcluster.node_url import read_url
 from clusterkit.httpcluster.transport import NoAnswer
 from clusterkit.wire.http_message import NONCE_BYTES
 from clusterkit.wire.http_verifier import RemoteNode
-from clusterkit.wire.values.stream_values import decode_value, encode_value
+from clusterkit.wire.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections import Counter

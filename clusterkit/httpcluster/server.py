@@ -17,7 +17,7 @@ from clusterkit.httpcluster.transport import MAX_GOSSIP, Response
 from clusterkit.structured_logging import LogThrottle, log
 from clusterkit.wire.http_message import PeerAnswer
 from clusterkit.wire.http_verifier import Accepted
-from clusterkit.wire.values.stream_values import decode_value, encode_value
+from clusterkit.wire.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections import Counter

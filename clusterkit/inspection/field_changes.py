@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from clusterkit.errors import DecodeError
 from clusterkit.text.escapes import escaped
 from clusterkit.text.lines import listed
-from clusterkit.wire.state.json_text import plain_of
-from clusterkit.wire.state.row import parse_json_row
-from clusterkit.wire.state.schema import Mismatch
+from clusterkit.values.rows.json_text import plain_of
+from clusterkit.values.rows.row import parse_json_row
+from clusterkit.values.rows.schema import Mismatch
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.wire.state.row import StateCodec
-    from clusterkit.wire.state.schema import ReadContext, Retired
+    from clusterkit.values.rows.row import StateCodec
+    from clusterkit.values.rows.schema import ReadContext, Retired
 
 
 class FieldChanges(NamedTuple):

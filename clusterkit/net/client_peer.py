@@ -15,7 +15,7 @@ from clusterkit.net.connection import Connection
 from clusterkit.net.peer import Peer
 from clusterkit.net.removed_cookies import REASON
 from clusterkit.stalls import AwakeTimeout
-from clusterkit.wire.frame import pack
+from clusterkit.values.packed.headers import pack
 from clusterkit.wire.messages import CHOKE, REFUSED
 from clusterkit.wire.peer_ending import ALL
 from clusterkit.wire.resume import FailedRecords

@@ -16,15 +16,15 @@ import trio
 
 from clusterkit.errors import OutboxFull
 from clusterkit.frozen import frozen
+from clusterkit.values.packed.headers import pack
+from clusterkit.wire import keyless_records
 from clusterkit.wire.bulk import MAX_WHOLE
-from clusterkit.wire.frame import pack
 from clusterkit.wire.messages import ASKS, CALL, CAST, DOWN, REFUSED, RESUME, UNCHOKE
 from clusterkit.wire.outbox import CONTROL
 from clusterkit.wire.outbox_entry import OutboxEntry
 from clusterkit.wire.peer_ending import ALL, PeerEnding
 from clusterkit.wire.resume import Conversations, FailedRecords
 from clusterkit.wire.stream_flow_control import WindowExcess
-from clusterkit.wire.values import rows
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
@@ -200,7 +200,7 @@ class Peer:
         holds_casts: Whether this node has returned casts to the peer.
         progress: What the repeated Chokes of the actors in `choked` have said.
         max_message: Largest message that the peer accepts, in bytes.
-        row_limit: The same if the peer is known to take rows (`wire/values/rows.py`); else 0.
+        row_limit: The same if the peer is known to take rows (`values/packed/keyless.py`); else 0.
         open_calls: Unanswered calls from the peer, by id. Compare their records by
             identity, because a restarted peer may use an id again.
         dependents: How many calls, streams and monitors here wait for the peer.
@@ -453,7 +453,7 @@ class Peer:
         """
         self.max_message = min(self._config.max_message, theirs)
         self.outbox.most_under_way = self.max_message
-        takes_rows = reads_rows and self.max_message >= rows.MIN_LIMIT
+        takes_rows = reads_rows and self.max_message >= keyless_records.MIN_LIMIT
         self.row_limit = self.max_message if takes_rows else 0
 
     def wake(self) -> None:

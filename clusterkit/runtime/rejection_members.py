@@ -18,9 +18,9 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from clusterkit.errors.cluster_error import hierarchy
-from clusterkit.wire.validation import CONTAINERS, DEEPER, MAX_DEPTH, TooDeep
-from clusterkit.wire.values.registration import is_registered, kept_plain
-from clusterkit.wire.values.subclasses import plain_member
+from clusterkit.values.classes.registration import is_registered, kept_plain
+from clusterkit.values.classes.subclasses import plain_member
+from clusterkit.values.validation import CONTAINERS, DEEPER, MAX_DEPTH, TooDeep
 
 _sent: Final[WeakValueDictionary[str, type[Enum]]] = WeakValueDictionary()
 """The class that this process has last sent for each place. A function may define it anew."""

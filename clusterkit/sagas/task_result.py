@@ -13,7 +13,7 @@ from clusterkit.durable.encoded_answer import encode_error, error_in
 from clusterkit.errors import DecodeError, Rejected, RetryAfter, StepFailed, rebuilt
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import describe, text_of, ungrouped
-from clusterkit.wire.state.result import result_codec
+from clusterkit.values.rows.result import result_codec
 
 if TYPE_CHECKING:
     from clusterkit.actors.tasks.methods import TaskSpec

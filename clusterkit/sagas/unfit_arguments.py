@@ -12,7 +12,7 @@ from clusterkit.errors import DecodeError
 from clusterkit.runtime.faults import describe
 from clusterkit.sagas import stuck
 from clusterkit.sagas.lifecycle import RUNNING, TaskEvent
-from clusterkit.wire.state.rename_detector import RenamedField
+from clusterkit.values.changes.rename_detector import RenamedField
 
 if TYPE_CHECKING:
     from clusterkit.durable.turn import Turn

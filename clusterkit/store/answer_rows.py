@@ -17,10 +17,10 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import RemoteFault
+from clusterkit.values.packed.headers import pack, unpack
+from clusterkit.values.undecodable import UNDECODABLE
 from clusterkit.wire import messages as m
 from clusterkit.wire.durable_call import CALLER_BYTES
-from clusterkit.wire.frame import pack, unpack
-from clusterkit.wire.values.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -17,7 +17,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, cast
 from weakref import WeakSet
 
-from clusterkit.wire.frame import array_header, bin_header, pack
+from clusterkit.values.packed.headers import array_header, bin_header, pack
 from clusterkit.wire.messages import FRAGMENT
 from clusterkit.wire.outbox_entry import OutboxEntry, Piece
 

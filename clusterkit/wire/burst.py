@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from clusterkit.wire.frame import array_header
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire.messages import CAST
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class BurstWriter:
         actor: Their receiver.
         event: Its handler.
         arity: Their number of arguments.
-        has_rows: Whether those may have rows (`values/rows.py`).
+        has_rows: Whether those may have rows (`values/packed/keyless.py`).
 
     Attributes:
         size: Bytes of the records that it has collected.

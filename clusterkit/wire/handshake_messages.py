@@ -22,7 +22,8 @@ from clusterkit.config import MIN_MESSAGE
 from clusterkit.errors import ConfigError, ProtocolError
 from clusterkit.frozen import frozen
 from clusterkit.names import check_host, check_name, check_port
-from clusterkit.wire.frame import LENGTH, pack
+from clusterkit.values.packed.headers import pack
+from clusterkit.wire.frame import LENGTH
 from clusterkit.wire.seal import TAG_BYTES
 
 if TYPE_CHECKING:
@@ -103,7 +104,7 @@ class Proof(Greeting):
     that the dialer holds, 0 for none, and `received` the number of its last record.
     `known` is a later incarnation of the listener than its own, 0 for none.
     `pause` is the seconds of silence after which a client may still be alive.
-    `rows` is 1 if the sender reads rows (`values/rows.py`).
+    `rows` is 1 if the sender reads rows (`values/packed/keyless.py`).
     """
 
     kind: ClassVar[str] = "proof"

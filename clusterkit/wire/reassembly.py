@@ -15,9 +15,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.errors import ProtocolError
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_UNDER_WAY
-from clusterkit.wire.frame import MAX_FRAME, array_header
+from clusterkit.wire.frame import MAX_FRAME
 
 if TYPE_CHECKING:
     from clusterkit.wire.messages import Record

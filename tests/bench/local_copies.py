@@ -14,10 +14,10 @@ from functools import partial
 from pydantic import create_model
 
 from clusterkit import register
+from clusterkit.values.local_copy import snapshot
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import REPLY
-from clusterkit.wire.values.snapshots import snapshot
 
 
 @register

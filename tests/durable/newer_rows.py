@@ -15,7 +15,7 @@ from clusterkit.cluster.services.announcements import GONE
 from clusterkit.cluster.services.host_directory import HostDirectory
 from clusterkit.durable.versions import Versions
 from clusterkit.errors import NewerState
-from clusterkit.wire.state.row import version_of
+from clusterkit.values.rows.row import version_of
 
 PATIENCE = 20.0
 

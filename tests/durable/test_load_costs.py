@@ -8,7 +8,7 @@ import pytest
 
 from clusterkit import DurableEntity, call
 from clusterkit.errors import DecodeError
-from clusterkit.wire.state.row import StateCodec
+from clusterkit.values.rows.row import StateCodec
 from tests.waiting import eventually
 
 from .diaries import STORE, once

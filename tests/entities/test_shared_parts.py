@@ -19,7 +19,7 @@ from clusterkit import Rejected, aio, call, stream, task
 from clusterkit.entities import references
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
-from clusterkit.wire.state.row import EntityState
+from clusterkit.values.rows.row import EntityState
 
 once = simulated(seeds=[0])
 

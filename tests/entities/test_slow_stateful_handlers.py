@@ -15,7 +15,7 @@ from clusterkit.entities.saving.autosave import INTERVAL
 from clusterkit.entities.stateful_activation import ENVELOPE
 from clusterkit.errors import ClusterError, RemoteFault
 from clusterkit.testing import simulated
-from clusterkit.wire.state.row import StateCodec
+from clusterkit.values.rows.row import StateCodec
 from tests.promises import Promise
 
 from .saves import STORE

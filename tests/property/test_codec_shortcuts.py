@@ -19,9 +19,9 @@ import msgpack
 import pytest
 from hypothesis import given
 
+from clusterkit.values.classes.register import register
+from clusterkit.values.packed import native_validation
 from clusterkit.wire import messages as m
-from clusterkit.wire.values import native_validation
-from clusterkit.wire.values.registration import register
 from tests.property.both_ways import BothWays, codec_without
 from tests.property.fuzz.mutator import EDGES, TEARS
 from tests.property.wire_values import ANYTHING, Pair
@@ -272,7 +272,7 @@ def test_without_native_code_the_walks_remain():
 PACKS_MEANWHILE = """
 import os
 os.environ["MSGPACK_PUREPYTHON"] = "1"
-from clusterkit.wire.frame import pack
+from clusterkit.values.packed.headers import pack
 class Interrupted(list):
     def __getitem__(self, index):
         print(pack("other").hex())  # as another thread may

@@ -2,11 +2,11 @@
 
 from hypothesis import given, strategies as st
 
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.durable_call import TURN
-from clusterkit.wire.frame import array_header
+from clusterkit.wire.encoded import EncodedArguments
 from clusterkit.wire.messages import CALL, CAST
-from clusterkit.wire.values.encoded import EncodedArguments
 
 numbers = st.integers(0, 2**63)
 leaves = st.none() | numbers | st.text() | st.dates() | st.just(b"x" * 70_000)

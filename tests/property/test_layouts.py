@@ -23,19 +23,19 @@ from pydantic import (
     field_validator,
 )
 
-from clusterkit.wire import messages as m
-from clusterkit.wire.codec import MAX_PACKED
-from clusterkit.wire.validation import MAX_DEPTH, Undecodable
-from clusterkit.wire.values import (
+from clusterkit.values.classes import registration
+from clusterkit.values.classes.register import register
+from clusterkit.values.packed import (
     compiled_codec,
     compiled_instances,
     extensions as ext,
-    registration,
 )
-from clusterkit.wire.values.codec_compiler import compile_codec
-from clusterkit.wire.values.native_validation import HAS_ORMSGPACK
-from clusterkit.wire.values.registration import register
-from clusterkit.wire.values.stream_values import decode_value, encode_value
+from clusterkit.values.packed.codec_compiler import compile_codec
+from clusterkit.values.packed.native_validation import HAS_ORMSGPACK
+from clusterkit.values.validation import MAX_DEPTH, Undecodable
+from clusterkit.wire import messages as m
+from clusterkit.wire.codec import MAX_PACKED
+from clusterkit.wire.stream_values import decode_value, encode_value
 from tests.property.both_ways import BothWays, codec_without
 from tests.property.fuzz.mutator import TEARS
 from tests.property.wire_values import SCALARS, strictly

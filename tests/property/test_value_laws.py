@@ -16,8 +16,8 @@ from pydantic import AfterValidator, Base64Bytes, BeforeValidator, Field, Json
 
 from clusterkit import register
 from clusterkit.errors import EncodeError
-from clusterkit.wire.values import registration
-from tests.unit.wire.carrying import carry, loaded, stored
+from clusterkit.values.classes import registration
+from tests.unit.values.carrying import carry, loaded, stored
 
 Size = Enum("Size", ["SMALL", "LARGE"])
 Unregistered = StrEnum("Unregistered", ["new", "paid"])

@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from clusterkit.errors import EncodeError, MessageTooLarge, ProtocolError
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.frame import LENGTH, FrameReader, array_header
+from clusterkit.wire.frame import LENGTH, FrameReader
 from clusterkit.wire.outbox import Outbox
 from clusterkit.wire.resume import Conversations
 from clusterkit.wire.seal import Sealer

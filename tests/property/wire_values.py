@@ -9,7 +9,7 @@ from decimal import Decimal
 from hypothesis import strategies as st
 
 from clusterkit.names import NodeInfo
-from clusterkit.wire.values.registration import register
+from clusterkit.values.classes.register import register
 
 
 @register

@@ -72,7 +72,7 @@ FOR_A_NODE = (
     "clusterkit.locks.claim_registry",
     "clusterkit.net.kernel",
     "clusterkit.store.store",
-    "clusterkit.wire.values.extensions",
+    "clusterkit.values.packed.extensions",
     "clusterkit.wire.session",
     "decimal",
     "msgpack",

@@ -14,7 +14,7 @@ from typing import Annotated, Any, ClassVar, Final, get_args, get_origin
 
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import annotations_of
-from clusterkit.wire.values.mutable import has_identity, is_mutable, record_fields
+from clusterkit.values.mutable import has_identity, is_mutable, record_fields
 
 _WRAPPERS: Final = UserDict, UserList, ChainMap, SimpleNamespace
 """The standard library's classes that only wrap a dict or a list."""

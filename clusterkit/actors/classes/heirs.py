@@ -10,8 +10,8 @@ from copy import copy
 from functools import cache
 from typing import Any
 
-from clusterkit.wire.values.annotated_classes import Annotation
-from clusterkit.wire.values.registration import annotations_in, register_annotation
+from clusterkit.values.classes.annotated_classes import Annotation
+from clusterkit.values.classes.registration import annotations_in, register_annotation
 
 
 def is_generic(cls: type) -> bool:

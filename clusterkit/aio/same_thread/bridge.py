@@ -46,9 +46,9 @@ from clusterkit.names import OWNER
 from clusterkit.runtime.process.handler_code import waiting_task
 from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.runtime.send.resends import REFUSALS
+from clusterkit.values.mutable import IMMUTABLE, are_immutable
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.messages import CAST
-from clusterkit.wire.values.encoded import IMMUTABLE, are_immutable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence

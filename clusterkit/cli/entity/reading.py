@@ -11,7 +11,7 @@ from clusterkit.cli.output.tables import NOTHING, Style, table
 from clusterkit.errors import ClusterError
 from clusterkit.node.commands.specs.entity import ACTIONS
 from clusterkit.text.escapes import escaped
-from clusterkit.wire.state.json_text import plain_of
+from clusterkit.values.rows.json_text import plain_of
 
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation

@@ -23,8 +23,8 @@ from clusterkit.errors import ConfigError
 from clusterkit.names import entity_name
 from clusterkit.text.escapes import escaped
 from clusterkit.text.spelling import did_you_mean
-from clusterkit.wire.state import flags
-from clusterkit.wire.state.json_text import plain_of
+from clusterkit.values.rows import flags
+from clusterkit.values.rows.json_text import plain_of
 
 MAX_NUMBER: Final = 2**53
 """The highest number of an entry. Beyond it `jq` and JavaScript change numbers."""

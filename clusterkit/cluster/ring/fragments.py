@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from clusterkit.cluster.reserved_names import RING
 from clusterkit.errors import EncodeError, MessageTooLarge, ProtocolError
 from clusterkit.structured_logging import log
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.frame import array_header
 
 if TYPE_CHECKING:
     from collections import Counter

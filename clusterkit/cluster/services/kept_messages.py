@@ -23,7 +23,7 @@ from clusterkit.cluster.services.kept_epochs import KeptEpochs
 from clusterkit.cluster.services.subscriptions import GATHER_TIME
 from clusterkit.core.channel_pattern import ANY, is_pattern, matches
 from clusterkit.errors import ClusterError
-from clusterkit.wire.values.stream_values import encode_value
+from clusterkit.wire.stream_values import encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

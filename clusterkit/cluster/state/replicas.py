@@ -24,8 +24,8 @@ from clusterkit.core.validation import MAX_INCARNATION
 from clusterkit.errors import ClusterError, ConfigError, DecodeError, MessageTooLarge
 from clusterkit.events import StateDeleted, StateUpdated
 from clusterkit.structured_logging import LogThrottle, log
-from clusterkit.wire.validation import Undecodable
-from clusterkit.wire.values.stream_values import decode_value, encode_value
+from clusterkit.values.validation import Undecodable
+from clusterkit.wire.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -15,7 +15,7 @@ from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.store.answer_rows import page_id
-from clusterkit.wire.frame import pack, unpack
+from clusterkit.values.packed.headers import pack, unpack
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

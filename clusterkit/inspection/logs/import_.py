@@ -45,12 +45,12 @@ from clusterkit.inspection.rows import (
 )
 from clusterkit.store.logs.rows import Head, add_head, discard, read_heads
 from clusterkit.store.tasks.alarm_rows import make_alarms_due
-from clusterkit.wire.state.entry import MAX_ENTRY
+from clusterkit.values.rows.entry import MAX_ENTRY
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.wire.state.entry import EntryCodec
+    from clusterkit.values.rows.entry import EntryCodec
 
 KEPT_US: Final = 600_000_000
 """Microseconds after the last part for which staged entries stay."""

@@ -21,7 +21,7 @@ from clusterkit.inspection.request import admit
 from clusterkit.store.logs.anchors import LIVE
 from clusterkit.store.logs.rows import is_usable, read_heads
 from clusterkit.store.state.statements import to_json
-from clusterkit.wire.state.schema import errors_without_values
+from clusterkit.values.rows.schema import errors_without_values
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest

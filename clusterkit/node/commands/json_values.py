@@ -22,8 +22,8 @@ from clusterkit.actors.ref import ActorRef
 from clusterkit.core import HashRing
 from clusterkit.errors import EncodeError
 from clusterkit.text.passwords import HIDDEN
-from clusterkit.wire.values import arrays
-from clusterkit.wire.values.registration import record_parts
+from clusterkit.values.classes.registration import record_parts
+from clusterkit.values.packed import arrays
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.constants import LIBRARIES
 from clusterkit.sagas.steps.copier import within
-from clusterkit.wire.values.mutable import record_fields
+from clusterkit.values.mutable import record_fields
 
 if TYPE_CHECKING:
     from clusterkit.entities.activation import Activation

@@ -17,8 +17,7 @@ from clusterkit.introspection import pause_collector, resume_collector
 from clusterkit.sagas.steps.frozen_values import FrozenValues, by_class, is_tuple_like
 from clusterkit.sagas.steps.record_copies import RecordCopies
 from clusterkit.sagas.steps.record_layout import RecordLayout, layout_of
-from clusterkit.wire.values.encoded import IMMUTABLE, are_immutable
-from clusterkit.wire.values.mutable import CONTAINERS
+from clusterkit.values.mutable import CONTAINERS, IMMUTABLE, are_immutable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -8,8 +8,7 @@ from typing import Any
 
 from clusterkit.annotations.fields import is_named_tuple
 from clusterkit.sagas.steps.record_layout import layout_of
-from clusterkit.wire.values.encoded import IMMUTABLE
-from clusterkit.wire.values.mutable import CONTAINERS
+from clusterkit.values.mutable import CONTAINERS, IMMUTABLE
 
 
 class FrozenValues:

@@ -21,10 +21,9 @@ from typing import Any, Final, TypeAlias
 
 from clusterkit.annotations.fields import is_model
 from clusterkit.errors import ConfigError
-from clusterkit.wire.state.result import codec_of_type
-from clusterkit.wire.values.encoded import IMMUTABLE
-from clusterkit.wire.values.mutable import has_identity, is_mutable, record_fields
-from clusterkit.wire.values.registration import sent_fields
+from clusterkit.values.classes.registration import sent_fields
+from clusterkit.values.mutable import IMMUTABLE, has_identity, is_mutable, record_fields
+from clusterkit.values.rows.result import codec_of_type
 
 Columns: TypeAlias = dict[str, list[Any]]
 """For the name of each attribute, its value in each of some records."""

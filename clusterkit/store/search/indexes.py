@@ -2,7 +2,7 @@
 
 The database maintains the index, so saves need no code for it. The expression must never
 raise an error, because one bad row would then fail the saves of a whole batch. The
-expression computes the positions that `wire.state.index` describes.
+expression computes the positions that `values.rows.index` describes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from clusterkit.store.dialect import Dialect
     from clusterkit.store.engine import Transaction
-    from clusterkit.wire.state.index import Index, IndexField
+    from clusterkit.values.rows.index import Index, IndexField
 
 _TEXT: Final = "cast(value as text)"
 

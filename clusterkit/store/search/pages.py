@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.store.search.scan import after as key_after
 from clusterkit.store.state.statements import to_json
-from clusterkit.wire.state.index import ABOVE_ALL, FIRST_CODE, LACKING, NO_STATE
+from clusterkit.values.rows.index import ABOVE_ALL, FIRST_CODE, LACKING, NO_STATE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

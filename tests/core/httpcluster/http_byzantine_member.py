@@ -12,7 +12,7 @@ from clusterkit.wire.http_message import (
 )
 from clusterkit.wire.http_verifier import RemoteNode
 from clusterkit.wire.seal import stretch
-from clusterkit.wire.values.stream_values import decode_value, encode_value
+from clusterkit.wire.stream_values import decode_value, encode_value
 
 from .http_world import COOKIE, url
 
@@ -91,6 +91,6 @@ class ByzantineMember:
 
 def encoded(value):
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.values.stream_values import encode_value
+    from clusterkit.wire.stream_values import encode_value
 
     return encode_value(Codec(2**20), value)

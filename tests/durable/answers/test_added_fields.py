@@ -9,9 +9,9 @@ from pydantic import Field, create_model
 
 from clusterkit import call, register
 from clusterkit.durable.answers import digest
+from clusterkit.values.classes import registration
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.durable_call import CallHeader
-from clusterkit.wire.values import registration
 
 pytestmark = pytest.mark.usefixtures("own_names")
 

@@ -6,7 +6,7 @@ import pytest
 
 from clusterkit import create_cluster
 from clusterkit.errors import RemoteFault
-from clusterkit.wire.values.undecodable import UNDECODABLE
+from clusterkit.values.undecodable import UNDECODABLE
 from tests.durable.tries import Tries, till_with
 from tests.promises import Promise
 

@@ -16,7 +16,7 @@ from clusterkit.sagas import result_waits
 from clusterkit.sagas.queues import lines
 from clusterkit.store.tasks.line_rows import lowest_id
 from clusterkit.testing import simulated
-from clusterkit.wire.frame import pack
+from clusterkit.values.packed.headers import pack
 from tests.durable.diaries import once
 from tests.durable.failures.releases import DAY
 from tests.durable.runs.tills import Tills, first_waits, slow, till_class

@@ -2,8 +2,8 @@
 
 import json
 
+from clusterkit.values.rows.row import StateCodec
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.state.row import StateCodec
 
 WIRE = Codec(2**24)
 

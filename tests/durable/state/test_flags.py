@@ -11,7 +11,7 @@ from pydantic import BaseModel, RootModel, Secret
 from clusterkit.cli.entity.row_lines import line_of, parse_line
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.stored_state import _kept_flags
-from clusterkit.wire.state.flags import UNSET, flagged_plain_of
+from clusterkit.values.rows.flags import UNSET, flagged_plain_of
 from tests.durable.state.rows import assert_comes_back, loaded, plain, saved
 
 ROWS = {

@@ -7,7 +7,7 @@ import tracemalloc
 import pytest
 from hypothesis import given, strategies as st
 
-from clusterkit.wire.state.json_text import bytes_of, plain_of
+from clusterkit.values.rows.json_text import bytes_of, plain_of
 
 FORMAT = re.compile(r"\0|[\ud800-\udfff]|\ufffd(?=0000|d[89a-f][0-9a-f]{2}|fffd)")
 PARTS = "\0", "\\", "u0000", "\ufffd", "0000", "fffd", "d800", "\ud800", "\udc00", "a"

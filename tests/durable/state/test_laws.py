@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given, strategies as st
 
 from clusterkit.errors import DecodeError, EncodeError
-from clusterkit.wire.state.json_text import bytes_of, plain_of
+from clusterkit.values.rows.json_text import bytes_of, plain_of
 from tests.durable.state.drawn_types import JSON, KINDS, TEXTS, any_speed
 from tests.durable.state.rows import assert_comes_back, loaded, saved
 

@@ -9,8 +9,8 @@ import pytest
 from pydantic import SecretStr
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError
-from clusterkit.wire.state.builder import schema_of
-from clusterkit.wire.state.secrets import secret_paths
+from clusterkit.values.rows.builder import schema_of
+from clusterkit.values.rows.secrets import secret_paths
 from tests.durable.state.rows import (
     Shop,
     assert_comes_back,

@@ -13,7 +13,7 @@ from clusterkit.durable.output_gate import OutputGate
 from clusterkit.errors import NodeDown
 from clusterkit.sagas.waits import conditions
 from clusterkit.testing import simulate
-from clusterkit.wire.state.row import EntityState
+from clusterkit.values.rows.row import EntityState
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
 from tests.promises import Promise
 

@@ -21,7 +21,7 @@ from clusterkit import (
 )
 from clusterkit.names import FEEDS
 from clusterkit.wire import feeds as items
-from clusterkit.wire.values.stream_values import decode_value
+from clusterkit.wire.stream_values import decode_value
 
 STORE = "app.db"
 

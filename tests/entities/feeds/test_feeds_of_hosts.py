@@ -22,7 +22,7 @@ from clusterkit.wire.feeds import (
     Watch,
     Who,
 )
-from clusterkit.wire.values.stream_values import encode_value
+from clusterkit.wire.stream_values import encode_value
 from tests.core.clients.counters import client_of
 from tests.entities.carts import counts, hosts, key_at
 from tests.promises import Promise

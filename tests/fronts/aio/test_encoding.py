@@ -24,7 +24,7 @@ from clusterkit.errors import (
     MessageTooLarge,
     NotSaved,
 )
-from clusterkit.wire.values import registration
+from clusterkit.values.classes import registration
 from tests.durable.tills import Money, script
 
 from .running import COOKIE, HERE, Gate, Store, in_thread_and_loop, on_asyncio

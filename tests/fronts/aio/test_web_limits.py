@@ -16,7 +16,7 @@ from clusterkit import ActorRef, Config, Log, Middleware, aio, call
 from clusterkit.aio import web
 from clusterkit.durable import logs
 from clusterkit.errors import ClusterError, ConfigError, EncodeError, KeyReused
-from clusterkit.wire.state import row
+from clusterkit.values.rows import row
 
 from .asgi import serving
 from .running import COOKIE, HERE, on_asyncio

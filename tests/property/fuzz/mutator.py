@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING, Any
 import msgpack
 import pydantic
 
+from clusterkit.values.classes.register import register
+from clusterkit.values.classes.registration import record_parts
+from clusterkit.values.packed import arrays
 from clusterkit.wire import messages as m
 from clusterkit.wire.reassembly import MIN_PIECE
-from clusterkit.wire.values import arrays
-from clusterkit.wire.values.registration import record_parts, register
 from tests.property.wire_values import Pair
 from tests.unit.wire.protocol_vectors import (
     CHALLENGE,

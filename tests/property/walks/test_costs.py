@@ -22,16 +22,16 @@ from clusterkit.entities import constants
 from clusterkit.entities.references import References
 from clusterkit.node.commands.json_values import json_value
 from clusterkit.sagas.steps.try_copies import TryCopies
+from clusterkit.values.classes import members
+from clusterkit.values.classes.class_codecs import Findings
+from clusterkit.values.classes.registration import register_annotations
+from clusterkit.values.local_copy import snapshot
+from clusterkit.values.rows.result import result_codec
+from clusterkit.values.rows.row import StateCodec
+from clusterkit.values.rows.secrets import _search
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.state.result import result_codec
-from clusterkit.wire.state.row import StateCodec
-from clusterkit.wire.state.secrets import _search
-from clusterkit.wire.values import members
-from clusterkit.wire.values.class_codecs import Findings
-from clusterkit.wire.values.registration import register_annotations
-from clusterkit.wire.values.snapshots import snapshot
-from clusterkit.wire.values.stored_values import decode_stored, encode_stored
-from clusterkit.wire.values.stream_values import decode_value, encode_value
+from clusterkit.wire.stored_values import decode_stored, encode_stored
+from clusterkit.wire.stream_values import decode_value, encode_value
 from tests.property.walks.shapes import RECORDS, Shape
 
 SEEDS = range(2 * len(RECORDS))

@@ -9,7 +9,7 @@ import pytest
 
 from clusterkit.actors.typecheck.arguments import ArgumentTypes
 from clusterkit.actors.typecheck.from_json import built_arguments
-from clusterkit.wire.values.members import of_arguments, of_fields
+from clusterkit.values.classes.members import of_arguments, of_fields
 from tests.unit.annotations.forms import (
     ACTOR,
     CHECKER_FORMS,

@@ -11,8 +11,9 @@ from unittest.mock import patch
 import msgpack
 
 from clusterkit.net import acceptor, client, dial
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire import handshake
-from clusterkit.wire.frame import LENGTH, array_header
+from clusterkit.wire.frame import LENGTH
 from clusterkit.wire.handshake import Dialer, Listener
 from clusterkit.wire.seal import TAG_BYTES
 from clusterkit.wire.session import Session

@@ -10,7 +10,7 @@ import trio
 from clusterkit import GenServer, call, cast, register, stream
 from clusterkit.errors import BadArguments, EncodeError, RemoteFault
 from clusterkit.events import ServiceFailed
-from clusterkit.wire.values import registration
+from clusterkit.values.classes import registration
 from tests.unit.nodes import alone, hearing, pair, statistics_of, virtual
 from tests.unit.runtime.intruders import cancellation_of_another_task
 from tests.waiting import until

@@ -12,12 +12,12 @@ import msgpack
 import pytest
 
 from clusterkit.errors import EncodeError, MessageTooLarge, ProtocolError
+from clusterkit.values.classes.register import register
+from clusterkit.values.packed import extensions as ext
+from clusterkit.values.packed.headers import array_header
+from clusterkit.values.validation import MAX_DEPTH, Undecodable
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import MAX_REASON, Codec
-from clusterkit.wire.frame import array_header
-from clusterkit.wire.validation import MAX_DEPTH, Undecodable
-from clusterkit.wire.values import extensions as ext
-from clusterkit.wire.values.registration import register
 
 from .playbook import call, cast
 

@@ -13,14 +13,14 @@ import msgpack
 import pytest
 
 from clusterkit.errors import EncodeError
+from clusterkit.values.classes.register import register
+from clusterkit.values.packed.extensions import TUPLE
+from clusterkit.values.validation import Undecodable
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.frame import FrameReader
 from clusterkit.wire.reassembly import Reassembly, Room
 from clusterkit.wire.seal import Sealer
-from clusterkit.wire.validation import Undecodable
-from clusterkit.wire.values.extensions import TUPLE
-from clusterkit.wire.values.registration import register
 from tests import builds
 
 BUFFERS = [bytes, bytearray, memoryview]

@@ -6,7 +6,8 @@ import msgpack
 import pytest
 
 from clusterkit.errors import ProtocolError
-from clusterkit.wire.frame import LENGTH, MAX_FRAME, FrameReader, array_header
+from clusterkit.values.packed.headers import array_header
+from clusterkit.wire.frame import LENGTH, MAX_FRAME, FrameReader
 
 LIMIT = 64
 

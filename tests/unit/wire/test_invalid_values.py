@@ -7,10 +7,10 @@ from dataclasses import dataclass
 import msgpack
 import pytest
 
+from clusterkit.values.classes.register import register
+from clusterkit.values.packed import extensions as ext
 from clusterkit.wire import messages as m, receiver
 from clusterkit.wire.codec import MAX_DEPTH, Codec
-from clusterkit.wire.values import extensions as ext
-from clusterkit.wire.values.registration import register
 
 from .playbook import call, cast, play_session
 

@@ -9,10 +9,10 @@ import msgpack
 import pytest
 from hypothesis import given, strategies as st
 
+from clusterkit.values.validation import MAX_DEPTH
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.receiver import HAS_DEEP_VALUES, check_records
-from clusterkit.wire.validation import MAX_DEPTH
 
 EXAMPLES = {
     m.CALL: ["counter", "add", [1], {"by": 2}, 7, 5_000],

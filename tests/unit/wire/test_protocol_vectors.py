@@ -17,19 +17,19 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from clusterkit import NodeInfo
+from clusterkit import NodeInfo, register
 from clusterkit.actors.ref import ActorRef, take_ref
 from clusterkit.core.ring.registers import NameEntry, Record, Registers, Stamp
+from clusterkit.values.packed import extensions
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.frame import array_header
 from clusterkit.wire.handshake import Dialer, Identity, Listener, Resume
 from clusterkit.wire.handshake_messages import KINDS
 from clusterkit.wire.messages import FIELDS, NAMES
 from clusterkit.wire.resume import Conversations
 from clusterkit.wire.session import Limits, Session
-from clusterkit.wire.values import extensions, registration
-from clusterkit.wire.values.stream_values import decode_value, encode_open
+from clusterkit.wire.stream_values import decode_value, encode_open
 
 from . import protocol_vectors as spec
 
@@ -48,7 +48,7 @@ LIMITS = Limits(
 CODEC = Codec(2**24, take_ref=take_ref, make_ref=lambda parts: ActorRef(None, *parts))
 
 
-@registration.register
+@register
 @dataclass(frozen=True)
 class Purchase:
     item: str

@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given, strategies as st
 
 from clusterkit.errors import EncodeError, MessageTooLarge, StreamError, StreamOverrun
+from clusterkit.values.packed.headers import array_header
+from clusterkit.values.validation import MAX_DEPTH, Undecodable
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.frame import array_header
 from clusterkit.wire.stream_flow_control import (
     CHUNK_BYTES,
     CHUNK_COST,
@@ -22,8 +23,7 @@ from clusterkit.wire.stream_flow_control import (
     Outflow,
     WindowExcess,
 )
-from clusterkit.wire.validation import MAX_DEPTH, Undecodable
-from clusterkit.wire.values.stream_values import decode_value, encode_open, encode_value
+from clusterkit.wire.stream_values import decode_value, encode_open, encode_value
 
 WINDOW = 1_000
 

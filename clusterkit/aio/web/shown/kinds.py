@@ -14,8 +14,8 @@ from typing import Annotated, Any, Final, Literal, TypeVar, get_args, get_origin
 from clusterkit.annotations.evaluation import imported, is_alias
 from clusterkit.annotations.fields import declared_fields, field_types, is_model
 from clusterkit.annotations.forms import filled, meaning_of
-from clusterkit.wire.messages import LEAVES
-from clusterkit.wire.values import arrays
+from clusterkit.values.mutable import LEAVES
+from clusterkit.values.packed import arrays
 
 COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 

@@ -50,7 +50,7 @@ from clusterkit.annotations.forms import (
     members_of,
     with_defaults,
 )
-from clusterkit.wire.messages import LEAVES
+from clusterkit.values.mutable import LEAVES
 
 if TYPE_CHECKING:
     from collections.abc import Callable

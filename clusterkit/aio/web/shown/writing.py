@@ -33,8 +33,8 @@ from clusterkit.annotations.fields import (
     is_named_tuple,
 )
 from clusterkit.annotations.forms import members_of
-from clusterkit.wire.messages import LEAVES
-from clusterkit.wire.values import arrays
+from clusterkit.values.mutable import LEAVES
+from clusterkit.values.packed import arrays
 
 
 def shown_whole(value: Any, annotation: Any) -> Any:

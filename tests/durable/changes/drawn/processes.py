@@ -13,8 +13,8 @@ from types import ModuleType
 
 import trio
 
-from clusterkit.wire.values import registration
-from clusterkit.wire.values.annotated_classes import AnnotatedClasses
+from clusterkit.values.classes import registration
+from clusterkit.values.classes.annotated_classes import AnnotatedClasses
 
 MODULE = "drawn_shop"
 TABLES = (

@@ -10,9 +10,9 @@ import pytest
 from clusterkit.cluster.ring import fragments
 from clusterkit.cluster.ring.fragments import Fragments, RingSender
 from clusterkit.core.ring.membership import Membership
+from clusterkit.values.packed.headers import array_header
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.frame import array_header
 
 MESSAGE = ("state", [[1], [], {"x" * 100: 1}, 7], list(range(200)))
 

@@ -20,8 +20,8 @@ from clusterkit.errors import (
 )
 from clusterkit.events import Undelivered
 from clusterkit.testing import MemoryNetwork
+from clusterkit.values.classes import registration
 from clusterkit.wire import messages as m
-from clusterkit.wire.values import registration
 from tests.promises import Promise
 from tests.unit.nodes import (
     alone,
