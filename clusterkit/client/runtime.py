@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.ref import ActorRef, take_ref
+from clusterkit.frameworks import django_connections
 from clusterkit.names import OWNER
 from clusterkit.runtime.runtime import Runtime
 
@@ -47,7 +48,14 @@ class ClientRuntime(Runtime):
         notify: Callable[[Event], None],
         middleware: Sequence[Middleware] = (),
     ) -> None:
-        super().__init__(name, config, first_call_id, notify, middleware=middleware)
+        super().__init__(
+            name,
+            config,
+            first_call_id,
+            notify,
+            glue=django_connections,
+            middleware=middleware,
+        )
         self.resolver = self
         self.router.why_no_view = self._why_no_view
 

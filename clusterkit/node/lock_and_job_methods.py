@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.actors.grant import TIMEOUT, TTL
-from clusterkit.runtime.django_connections import in_node
+from clusterkit.frameworks.django_connections import in_node
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

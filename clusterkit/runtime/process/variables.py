@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     Settings = tuple[tuple[ContextVar[Any], object], ...]
 
 KEPT: Final[set[ContextVar[Any]]] = set()
-"""The variables that an actor keeps although a handler has set them; see `django_caches`."""
+"""The variables that an actor keeps although a handler has set them. They are found by
+`frameworks/django_caches.py`."""
 
 _UNSET: Final = object()
 

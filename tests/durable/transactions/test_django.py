@@ -29,7 +29,7 @@ from psycopg.sql import SQL
 import clusterkit
 from clusterkit import TaskRun, aio, blocking, call, task
 from clusterkit.errors import ConfigError
-from clusterkit.runtime import django_connections
+from clusterkit.frameworks import django_connections
 from clusterkit.transactions import django_transactions
 from tests.durable.transactions.databases import Basket, Database, Undone
 from tests.durable.transactions.django_site import NODE

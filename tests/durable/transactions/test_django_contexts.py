@@ -1,6 +1,6 @@
 """Django's language, time zone and caches in the code of a node.
 
-These tests cover `runtime/asgiref_locals.py` and `runtime/django_caches.py`, which use private
+These tests cover `frameworks/asgiref_locals.py` and `frameworks/django_caches.py`, which use private
 parts of asgiref and Django.
 """
 

@@ -63,7 +63,7 @@ def enter_node(runtime: Runtime) -> None:
     if "django.db" not in sys.modules:
         return
     # Imported here, so that a program without Django does not load it.
-    from clusterkit.runtime.django_caches import share_clients  # noqa: PLC0415
+    from clusterkit.frameworks.django_caches import share_clients  # noqa: PLC0415
 
     _runtime.set(runtime)
     share_clients(runtime)
