@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.time_limits import AsyncioWait
 from clusterkit.runtime.process.instance_end import on_instance_end
-from clusterkit.runtime.process.loop import FAILED
+from clusterkit.runtime.process.mailbox import FAILED
 
 if TYPE_CHECKING:
     from types import FrameType

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from clusterkit.runtime.process.loop import CALLBACK
+from clusterkit.runtime.process.mailbox import CALLBACK
 
 if TYPE_CHECKING:
     from clusterkit.durable.activation import DurableActivation

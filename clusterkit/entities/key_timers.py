@@ -22,8 +22,7 @@ from clusterkit.actors.server import concurrent_caller
 from clusterkit.actors.tasks.methods import is_beside_turns
 from clusterkit.entities.timer_index import KeyTimer, TimerIndex, are_equal
 from clusterkit.errors import EncodeError, MessageTooLarge
-from clusterkit.runtime.process.loop import INFO
-from clusterkit.runtime.process.mailbox import Fired, Heard
+from clusterkit.runtime.process.mailbox import INFO, Fired, Heard
 from clusterkit.values.classes.members import for_method
 from clusterkit.values.classes.registration import adopt_classes, annotations_in
 from clusterkit.values.validation import Undecodable

@@ -8,7 +8,7 @@ from clusterkit.frozen import frozen
 
 if TYPE_CHECKING:
     from clusterkit.net.peer import LinkStatistics
-    from clusterkit.runtime.process.process import ActorStatistics
+    from clusterkit.runtime.process.statistics import ActorStatistics
 
 
 @frozen(kw_only=True)

@@ -30,7 +30,7 @@ from clusterkit.bridge.creation import refuse_gevent
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.cluster.platform import Platform
 from clusterkit.errors import ConfigError
-from clusterkit.runtime.process.loop import TIME_SLICES, TimeSlices
+from clusterkit.runtime.time_slice import TIME_SLICES, TimeSlices
 
 if TYPE_CHECKING:
     from collections.abc import Callable

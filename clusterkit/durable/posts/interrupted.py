@@ -15,7 +15,7 @@ from clusterkit.durable.posts.delivery import PostDelivery
 from clusterkit.durable.posts.post import UNFINISHED, Post
 from clusterkit.durable.posts.reads import HAS_FAILED
 from clusterkit.errors import StoreError
-from clusterkit.runtime.process.loop import CALLBACK
+from clusterkit.runtime.process.mailbox import CALLBACK
 from clusterkit.store.state.statements import LoadSubquery
 
 if TYPE_CHECKING:

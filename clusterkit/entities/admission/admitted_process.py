@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from clusterkit.actors.entity import REMIND
 from clusterkit.entities.entity_process import EntityProcess
-from clusterkit.runtime.process.loop import CALLBACK, INFO
+from clusterkit.runtime.process.mailbox import CALLBACK, INFO
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

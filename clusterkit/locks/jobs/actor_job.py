@@ -23,7 +23,7 @@ from clusterkit.errors import ActorDown
 from clusterkit.locks.jobs.time_limit import trio_probe
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.process.instance_end import on_instance_end
-from clusterkit.runtime.process.loop import CALLBACK
+from clusterkit.runtime.process.mailbox import CALLBACK
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

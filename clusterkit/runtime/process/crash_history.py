@@ -16,7 +16,8 @@ from clusterkit.runtime.redaction import error_class, redact
 
 if TYPE_CHECKING:
     from clusterkit.runtime.process.loop import Loop
-    from clusterkit.runtime.process.process import ActorStatistics, Process
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.process.statistics import ActorStatistics
 
 MAX_ACTORS: Final = 100
 MAX_TEXT: Final = 300

@@ -16,8 +16,9 @@ from clusterkit.actors.time_limits import raising_line
 from clusterkit.errors import ActorDown, RemoteFault
 from clusterkit.runtime.faults import describe, text_of
 from clusterkit.runtime.process.crash_log import handler_of
+from clusterkit.runtime.process.crashes import crash_with_group
 from clusterkit.runtime.process.mailbox import count
-from clusterkit.runtime.process.process import Process
+from clusterkit.runtime.process.named import NamedProcess
 from clusterkit.runtime.process.restart_strategy import Children
 from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.server import GenServer
     from clusterkit.errors import ChildGaveUp
     from clusterkit.runtime.process.lifecycle import StopRequest
+    from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
 
 R = TypeVar("R")
@@ -40,12 +42,12 @@ HANDLER_SHARE: Final = 0.8
 children, may finish. The rest is for `terminate`."""
 
 
-class SupervisedProcess(Process):
+class SupervisedProcess(NamedProcess):
     """One actor of a supervision tree, across restarts.
 
     Args:
         runtime: The node's.
-        factory: As for `Process`.
+        factory: As for `NamedProcess`.
         server: The first instance.
         siblings: The children of its supervisor, this one included; None for a root.
 
@@ -224,7 +226,7 @@ class SupervisedProcess(Process):
             with trio.CancelScope(deadline=self._scope.deadline) as self._scope:
                 return await step
         except BaseExceptionGroup as group:  # it crashed while it was cancelled
-            return self._split_crash(group)
+            return crash_with_group(self, group)
         log(logger, logging.WARNING, "actor_cut", actor=self.name)
         self.drain_aborted = True
         return "shutdown"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.runtime.process.loop import CALLBACK, INFO
+from clusterkit.runtime.process.mailbox import CALLBACK, INFO
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from clusterkit.actors.runner import call_method
 from clusterkit.actors.turn import current_turn
 from clusterkit.durable import dispatch
 from clusterkit.errors import ENDS_PROGRAM, Rejected
-from clusterkit.runtime.process.loop import CALLBACK
+from clusterkit.runtime.process.mailbox import CALLBACK
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

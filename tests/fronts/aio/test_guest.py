@@ -22,7 +22,7 @@ import clusterkit
 from clusterkit import GenServer, aio, call, cast, shortcuts, testing
 from clusterkit.aio.same_thread import driver
 from clusterkit.errors import ClusterError, ConfigError
-from clusterkit.runtime.process.loop import PASS_SECONDS
+from clusterkit.runtime.time_slice import PASS_SECONDS
 from clusterkit.testing import on_trio
 from tests import certificates
 

@@ -8,8 +8,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, call, cast
-from clusterkit.runtime.process.loop import SLICE_MESSAGES, STRIDE
-from clusterkit.runtime.time_slice import SLICE_SECONDS
+from clusterkit.runtime.time_slice import SLICE_MESSAGES, SLICE_SECONDS, STRIDE
 from tests.unit.nodes import alone, statistics_of, virtual
 
 
