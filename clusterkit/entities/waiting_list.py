@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import HostedKind
     from clusterkit.net.peer import Peer
-    from clusterkit.runtime.process.backpressure import Excess
+    from clusterkit.runtime.process.overload.backpressure import Excess
 
 LIMIT: Final = 4096
 """Entities at which the list is full; they take about 12 MB. It is also full when their

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, cast as typed
 from clusterkit.entities.pools.pinned import PinnedActivation
 from clusterkit.entities.pools.sharing import Sharing
 from clusterkit.errors import Moved
-from clusterkit.runtime.process import shedding
 from clusterkit.runtime.process.dispatch import is_wanted
+from clusterkit.runtime.process.overload import shedding
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

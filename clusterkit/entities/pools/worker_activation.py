@@ -13,9 +13,9 @@ import trio
 from clusterkit.core.restart_intensity import RestartWindow
 from clusterkit.entities.pools.pinned import PinnedActivation
 from clusterkit.errors import ActorDown, Moved
-from clusterkit.runtime.process import shedding
 from clusterkit.runtime.process.dispatch import complete
 from clusterkit.runtime.process.mailbox import Mailbox
+from clusterkit.runtime.process.overload import shedding
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

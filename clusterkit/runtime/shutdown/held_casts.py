@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from clusterkit.runtime.process.backpressure import Excess
+from clusterkit.runtime.process.overload.backpressure import Excess
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ import trio
 from clusterkit import GenServer, call, stream
 from clusterkit.aio.web.statuses import status_of
 from clusterkit.errors import CallTimeout, RemoteFault
-from clusterkit.runtime.process.patience import Patience
+from clusterkit.runtime.process.overload.patience import Patience
 from clusterkit.testing import simulated
 from tests.promises import Promise
 

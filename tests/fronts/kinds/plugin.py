@@ -62,7 +62,7 @@ IN_THE_LONG_RUN = [
     "unit/runtime/process/test_crashes.py",
     "unit/runtime/process/test_dispatch.py",
     "unit/runtime/process/test_failed_starts.py",
-    "unit/runtime/process/test_local_backpressure.py",
+    "unit/runtime/process/overload/test_local_backpressure.py",
     "unit/runtime/process/test_pauses.py",
     "unit/runtime/process/test_process.py",
     "unit/runtime/process/test_stopping_trees.py",

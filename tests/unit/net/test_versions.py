@@ -16,7 +16,7 @@ from clusterkit.errors import (
     VersionRefused,
 )
 from clusterkit.net.refusal import REMEDIES
-from clusterkit.runtime.process.backpressure import Backpressure
+from clusterkit.runtime.process.overload.backpressure import Backpressure
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire import messages as m
 from clusterkit.wire.handshake_messages import Challenge, Hello, Proof, Welcome

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from clusterkit.runtime.faults import NotRun
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.process.mailbox import abandoned
-from clusterkit.runtime.process.patience import TOLERANCE, Patience
+from clusterkit.runtime.process.overload.patience import TOLERANCE, Patience
 from clusterkit.wire.durable_call import TURN, Answered
 from clusterkit.wire.messages import ACTOR, ARGS, BUDGET, CALL, CALL_ID, EVENT, KIND
 

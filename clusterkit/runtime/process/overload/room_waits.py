@@ -31,7 +31,7 @@ import trio
 
 from clusterkit.net.peer import MailboxProgress
 from clusterkit.runtime.process.handler_code import RunningHandler, running_handler
-from clusterkit.runtime.process.sender_line import SenderLine
+from clusterkit.runtime.process.overload.sender_line import SenderLine
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -39,10 +39,10 @@ if TYPE_CHECKING:
 
     from clusterkit.net.link import Link
     from clusterkit.net.peer import Peer
-    from clusterkit.runtime.process.backpressure import Excess
     from clusterkit.runtime.process.mailbox import Item, Mailbox
+    from clusterkit.runtime.process.overload.backpressure import Excess
+    from clusterkit.runtime.process.overload.sender_line import Wait, WaitingCast
     from clusterkit.runtime.process.process import Process
-    from clusterkit.runtime.process.sender_line import Wait, WaitingCast
     from clusterkit.runtime.runtime import Runtime
 
 LOOKS: Final = 4

@@ -37,8 +37,8 @@ if TYPE_CHECKING:
     from clusterkit.actors.server import GenServer
     from clusterkit.config import Policy
     from clusterkit.net.peer import Peer
+    from clusterkit.runtime.process.overload.sender_line import Wait, WaitingCast
     from clusterkit.runtime.process.process import Process
-    from clusterkit.runtime.process.sender_line import Wait, WaitingCast
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.messages import Record
 
