@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 
 from clusterkit.actors.handlers import DecoratedMethod
 from clusterkit.errors import EncodeError
-from clusterkit.values.mutable import is_mutable, record_fields
+from clusterkit.values.mutable import instance_fields, is_mutable
 from clusterkit.values.rows.schema import shown
 
 if TYPE_CHECKING:
@@ -170,7 +170,7 @@ def contents_of(value: Any) -> list[Any]:
 
 def _fields_of(value: Any) -> tuple[str, ...]:
     extra = getattr(value, "__pydantic_extra__", None) or ()
-    return *record_fields(value.__class__), *extra
+    return *instance_fields(value.__class__), *extra
 
 
 def mutables(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
@@ -182,7 +182,7 @@ def mutables(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
             if type(item) not in _SCALARS:
                 yield from mutables(item, (path, None, key))
-    elif record_fields(cls) or is_mutable(cls):
+    elif instance_fields(cls) or is_mutable(cls):
         for name in _fields_of(value):
             if type(item := getattr(value, name, None)) not in _SCALARS:
                 yield from mutables(item, (path, name, None))

@@ -1,6 +1,6 @@
 """Copies the data in a message within a node, so that its receiver may run anywhere.
 
-A *snapshot* has its own containers, and its own instances of the classes that can be sent. Unlike
+A *local copy* has its own containers, and its own instances of the classes that can be sent. Unlike
 the codec, it keeps all types, shared parts and cycles. It has its own numpy arrays, too, unless
 they are read-only. Any other object stays the same. If that object compares by its identity, as a
 lock does, so does the whole value.
@@ -33,8 +33,8 @@ from clusterkit.values.mutable import (
     CONTAINERS,
     IMMUTABLE,
     has_identity,
+    instance_fields,
     is_mutable,
-    record_fields,
 )
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ _MODEL_SLOTS: Final = {f"__pydantic_{n}__" for n in ("extra", "fields_set", "pri
 
 
 class Copied(list[Any]):
-    """Arguments that only their message holds. Neither they nor its keywords need a snapshot."""
+    """Arguments that only their message holds. Neither they nor its keywords need a local copy."""
 
     __slots__ = ()
 
@@ -90,7 +90,7 @@ class _Verdicts(dict[int, bool]):
     __slots__ = ()
 
 
-def snapshot(value: Any, parts: Parts | None = None) -> Any:  # noqa: C901 - calls are slow
+def copy_value(value: Any, parts: Parts | None = None) -> Any:  # noqa: C901 - calls are slow
     """Return a copy of a value, or the value itself if it holds an object with an identity.
 
     Args:
@@ -148,14 +148,14 @@ def flat_copy(value: dict[Any, Any]) -> dict[Any, Any] | None:
 def arguments(
     args: Sequence[Any], kwargs: Mapping[str, Any] | None
 ) -> tuple[Copied, Any]:
-    """Return snapshots of the arguments of one message; it raises as `snapshot` does."""
+    """Return local copies of the arguments of one message; it raises as `copy_value` does."""
     if type(args) is Copied:
         return args, kwargs
     if len(args) == 1 and not kwargs:
-        return Copied((snapshot(args[0]),)), kwargs
+        return Copied((copy_value(args[0]),)), kwargs
     parts: Parts = {}
-    copies = Copied([v if type(v) in IMMUTABLE else snapshot(v, parts) for v in args])
-    return copies, kwargs and {k: snapshot(v, parts) for k, v in kwargs.items()}
+    copies = Copied([v if type(v) in IMMUTABLE else copy_value(v, parts) for v in args])
+    return copies, kwargs and {k: copy_value(v, parts) for k, v in kwargs.items()}
 
 
 def of_fault(field: Any) -> Any:
@@ -163,12 +163,14 @@ def of_fault(field: Any) -> Any:
     if type(field) is dict:
         return arguments((), field)[1] or {}
     if type(field) is list:
-        return [[*map(snapshot, p)] if type(p) is list else snapshot(p) for p in field]
-    return snapshot(field)
+        return [
+            [*map(copy_value, p)] if type(p) is list else copy_value(p) for p in field
+        ]
+    return copy_value(field)
 
 
 def copied_items(parts: Parts) -> int:
-    """Return the number of items in the containers of a snapshot, and of bytes in its arrays."""
+    """Return the number of items in the containers of a local copy, and of bytes in its arrays."""
     copies = parts.values()
     count = sum(len(part) for part in copies if type(part) in CONTAINERS)
     if others := {*map(type, copies)} - CONTAINERS:
@@ -239,7 +241,7 @@ def _choose(cls: type, parts: Parts) -> Copy:
     """Return the function that copies the instances of a class, and remember it."""
     known = registration.derived.setdefault(Copied, {})  # a registration drops it
     copy = _copy_for(cls)
-    if copy is _other and _is_record(cls):
+    if copy is _other and _has_fields(cls):
         parts[cls] = copy  # an annotation that cannot be evaluated yet may name it
     else:
         if len(known) >= _MOST_CLASSES:
@@ -263,13 +265,13 @@ def _copy_for(cls: Any) -> Copy:  # noqa: PLR0911 - one for each sort
         return _view
     if registration.own_encoding(cls):
         return _rebuilt
-    if _is_record(cls) and any(map(_travels, cls.__mro__[:-1])):
+    if _has_fields(cls) and any(map(_travels, cls.__mro__[:-1])):
         return _copy_by_layout(cls, object)
     return _other
 
 
 def _copy_by_layout(cls: Any, base: Any) -> Copy:  # noqa: PLR0911 - one for each sort
-    """Return the function for a container or a record, whose built-in class is `base`."""
+    """Return the function for a container or an instance, whose built-in class is `base`."""
     members = [
         (each, *pair) for each in cls.__mro__[:-1] for pair in vars(each).items()
     ]
@@ -314,9 +316,9 @@ def _is_settable(descriptor: Any) -> bool:
     return type(descriptor) is GetSetDescriptorType
 
 
-def _is_record(cls: type) -> bool:
+def _has_fields(cls: type) -> bool:
     """Return whether a class has fields, or is a model, which may have only extra values."""
-    return bool(record_fields(cls)) or hasattr(cls, "__pydantic_root_model__")
+    return bool(instance_fields(cls)) or hasattr(cls, "__pydantic_root_model__")
 
 
 def _travels(cls: type) -> bool:
@@ -340,11 +342,11 @@ def _is_shared(cls: type) -> bool:
 
 def _rebuilt(value: Any, parts: Parts, _: Work) -> Any:
     """Copy an instance as another node would, since only its class knows its parts."""
-    if (sent := registration.record_parts(value)) is None:
+    if (sent := registration.instance_parts(value)) is None:
         return _other(value)
     # What `encode` has returned is short-lived, so its `id` must not get into `parts`.
     content = _whole(sent, {})
-    new = parts[id(value)] = registration.record_whole(Reader(bytes), content)
+    new = parts[id(value)] = registration.instance_from_parts(Reader(bytes), content)
     return new
 
 
@@ -463,7 +465,9 @@ def _constant_items(value: Any, parts: Parts) -> Any:  # noqa: PLR0911 - one for
     ):
         return None
     attributes = getattr(value, "__dict__", {})
-    slots = [getattr(value, n, None) for n in record_fields(cls) if n not in attributes]
+    slots = [
+        getattr(value, n, None) for n in instance_fields(cls) if n not in attributes
+    ]
     return *slots, *attributes.values()
 
 

@@ -1,7 +1,7 @@
 """The one definition of *mutable data*, which two owners must not share by accident.
 
-It is a list, dict, set, deque or bytearray, or a *record* that is not frozen. A record is an
-instance of a dataclass, a pydantic model or an attrs class. A tuple or a frozen record cannot
+It is a list, dict, set, deque or bytearray, or an *instance* that is not frozen. An instance is an
+object of a dataclass, a pydantic model or an attrs class. A tuple or a frozen instance cannot
 change, but may hold mutable data.
 
 No annotation is evaluated here, so these functions also work while a module is being imported.
@@ -46,12 +46,14 @@ def is_mutable(cls: Any) -> bool:
         or getattr(getattr(cls, "__dataclass_params__", None), "frozen", False)
         or getattr(cls.__setattr__, "__name__", "") == "_frozen_setattrs"  # attrs
     )
-    return not is_frozen and bool(record_fields(cls) or config.get("extra") == "allow")
+    return not is_frozen and bool(
+        instance_fields(cls) or config.get("extra") == "allow"
+    )
 
 
 @lru_cache(maxsize=1024)
-def record_fields(cls: Any) -> tuple[str, ...]:
-    """Return the names of a record's fields; none for any other class."""
+def instance_fields(cls: Any) -> tuple[str, ...]:
+    """Return the names of the fields of a dataclass, model or attrs class; else none."""
     if hasattr(cls, "__pydantic_root_model__"):
         return tuple(cls.model_fields)
     if dataclasses.is_dataclass(cls):
@@ -62,7 +64,7 @@ def record_fields(cls: Any) -> tuple[str, ...]:
 def has_identity(cls: Any) -> bool:
     """Return whether instances compare by identity, as locks and clients do.
 
-    Such an object is shared on purpose, even if it is a record. Only in a state or a message
-    does such a record count as data.
+    Such an object is shared on purpose, even if it has fields. Only in a state or a message
+    does it count as data.
     """
     return cls.__eq__ is object.__eq__

@@ -80,10 +80,10 @@ def is_key(key: Any, room: int = MAX_DEPTH) -> bool:
 def check_value(value: Any, room: int) -> None:
     """Check a value that is not a leaf, and its items; see `check_container`."""
     if type(value) not in CONTAINERS:
-        record = registration.record_parts(value)
-        if record is None or type(record[1]) in LEAVES:
+        parts = registration.instance_parts(value)
+        if parts is None or type(parts[1]) in LEAVES:
             return  # packing fails if the value cannot be sent
-        value = record[1]
+        value = parts[1]
     if room <= 1:
         raise TooDeep(DEEPER)
     if type(value) in CONTAINERS:

@@ -14,7 +14,7 @@ from clusterkit.values.classes.annotated_classes import (
     travels_if_annotated,
 )
 from clusterkit.values.classes.class_codecs import conversion_of
-from clusterkit.values.classes.registration import name_clash, record_parts
+from clusterkit.values.classes.registration import instance_parts, name_clash
 from clusterkit.values.mutable import LEAVES
 from clusterkit.values.packed.extensions import ENCODERS
 from clusterkit.values.validation import (
@@ -69,9 +69,9 @@ def explain(record: Record, error: Exception, pack: Callable[[Any], bytes]) -> s
 
 def _problem_of(value: Any, pack: Callable[[Any], bytes]) -> str | None:
     try:
-        record = record_parts(value)
-        if record is not None and not is_secret_type(type(value)):
-            value = record[1]
+        parts = instance_parts(value)
+        if parts is not None and not is_secret_type(type(value)):
+            value = parts[1]
         if type(value) is dict:
             problems = (_problem_of_key(key, pack) for key in value)
             return next(filter(None, problems), None)
@@ -150,8 +150,8 @@ def named_values(record: Record) -> Iterator[tuple[str, Any]]:
 def paths_in(value: Any, path: str, level: int) -> Iterator[tuple[str, Any, int]]:
     """Yield every value inside `value` with its path and level, outermost first."""
     yield path, value, level
-    if not is_secret_type(type(value)) and (record := record_parts(value)) is not None:
-        content = record[1]
+    if not is_secret_type(type(value)) and (parts := instance_parts(value)) is not None:
+        content = parts[1]
         inside = (
             [(f"{path}.{name}", item) for name, item in content.items()]
             if type(content) is dict
@@ -176,7 +176,7 @@ def marked(
 
     Without a `cause`, the record is too large.
     """
-    if record[KIND] not in (CALL, CAST) and reader.findings is None:
+    if record[KIND] not in (CALL, CAST) and reader.stored is None:
         return error  # it is neither a request nor a value to be stored
     if cause is None:
         return past_limit(error, SIZE)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from clusterkit.values.packed.extensions import RECORD, ROWS
+from clusterkit.values.packed.extensions import INSTANCE, ROWS
 from clusterkit.values.packed.keyless import with_keys
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.messages import CALL, CAST, REPLY
@@ -57,5 +57,5 @@ def entry_with_keys(entry: RawEntry) -> RawEntry:
 
 def _extension_with_keys(code: int, data: bytes) -> Any:
     if code == ROWS:
-        return msgpack.ExtType(RECORD, with_keys(data))
+        return msgpack.ExtType(INSTANCE, with_keys(data))
     return msgpack.ExtType(code, data)

@@ -15,31 +15,31 @@ from clusterkit.values.validation import Undecodable
 from clusterkit.wire.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
-    from clusterkit.values.classes.class_codecs import Findings
+    from clusterkit.values.classes.class_codecs import StoredContext
     from clusterkit.wire.codec import Codec
 
 
-def encode_stored(codec: Codec, value: Any, findings: Findings) -> bytes:
-    """Return the bytes of a value, and add to `findings`; see `encode_value`."""
-    outer, codec.reader.findings = codec.reader.findings, findings
+def encode_stored(codec: Codec, value: Any, context: StoredContext) -> bytes:
+    """Return the bytes of a value, and add to `context`; see `encode_value`."""
+    outer, codec.reader.stored = codec.reader.stored, context
     try:
         data = encode_value(codec, value)
         # The check of the depth has skipped subclasses, so read the value back.
-        back = decode_value(codec, data) if findings.made_plain else None
+        back = decode_value(codec, data) if context.made_plain else None
     finally:
-        codec.reader.findings = outer
+        codec.reader.stored = outer
     if isinstance(back, Undecodable):
         raise EncodeError(f"cannot store the value: {back.reason}")
     return data
 
 
-def decode_stored(codec: Codec, data: bytes, findings: Findings) -> Any:
-    """Return a value or an `Undecodable`, and add to `findings`; see `decode_value`."""
-    outer, codec.reader.findings = codec.reader.findings, findings
+def decode_stored(codec: Codec, data: bytes, context: StoredContext) -> Any:
+    """Return a value or an `Undecodable`, and add to `context`; see `decode_value`."""
+    outer, codec.reader.stored = codec.reader.stored, context
     try:
         return decode_value(codec, data)
     finally:
-        codec.reader.findings = outer
+        codec.reader.stored = outer
 
 
 def encoded_parts(data: bytes) -> Any:

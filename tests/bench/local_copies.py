@@ -14,7 +14,7 @@ from functools import partial
 from pydantic import create_model
 
 from clusterkit import register
-from clusterkit.values.local_copy import snapshot
+from clusterkit.values.local_copy import copy_value
 from clusterkit.values.packed.headers import array_header
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.messages import REPLY
@@ -85,7 +85,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=30)
     rounds = parser.parse_args().rounds
-    ways = snapshot, partial(round_trip, Codec(2**24))
+    ways = copy_value, partial(round_trip, Codec(2**24))
     print("| | local copy, µs | codec, µs | ratio |")
     print("|---|--:|--:|--:|")
     for form, order in orders().items():

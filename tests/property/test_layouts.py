@@ -184,7 +184,7 @@ def compare(ways, value):
 
 
 def record(name, content):
-    return msgpack.ExtType(ext.RECORD, msgpack.packb([name, content]))
+    return msgpack.ExtType(ext.INSTANCE, msgpack.packb([name, content]))
 
 
 @pytest.mark.parametrize("is_model", [False, True])
@@ -231,7 +231,7 @@ def torn(rng, data):
     inner = [key for key, value in fields.items() if type(value) is list and value]
     key = rng.choice(inner) if inner and rng.random() < 0.5 else None
     item = key and content[key][0]
-    if type(item) is msgpack.ExtType and item.code == ext.RECORD:
+    if type(item) is msgpack.ExtType and item.code == ext.INSTANCE:
         content[key][0] = item._replace(data=torn(rng, item.data))
         return msgpack.packb([name, content])
     damaged = bytearray(data)
@@ -250,7 +250,7 @@ def test_random_classes_and_their_damaged_bytes_fare_alike(ways, sim_seed, class
         data = compare(ways, instance)
         for _ in range(20 if data else 0):
             damaged = torn(rng, msgpack.unpackb(data).data)
-            ways.read(msgpack.packb(msgpack.ExtType(ext.RECORD, damaged)))
+            ways.read(msgpack.packb(msgpack.ExtType(ext.INSTANCE, damaged)))
     assert taken > classes / 4
 
 
@@ -399,7 +399,7 @@ def test_a_repeated_key_does_not_hide_an_undecodable_value(ways, item):
     data = msgpack.packb([name, {"x": None}])[:-1] + msgpack.Packer().pack_map_pairs(
         pairs
     )
-    data = msgpack.packb(msgpack.ExtType(ext.RECORD, data))
+    data = msgpack.packb(msgpack.ExtType(ext.INSTANCE, data))
     ways.read(data)
     assert isinstance(decode_value(ways.short, data), Undecodable)
 
@@ -549,9 +549,11 @@ def test_a_class_pauses_after_an_instance_was_declined():
 def test_only_the_general_way_builds_each_instance_by_itself(
     monkeypatch, off, expected
 ):
-    built, build = [], registration.record_whole
+    built, build = [], registration.instance_from_parts
     monkeypatch.setattr(
-        registration, "record_whole", lambda *args: built.append(args) or build(*args)
+        registration,
+        "instance_from_parts",
+        lambda *args: built.append(args) or build(*args),
     )
     codec, value = codec_without(off), holder(list[Item])([Item(), Item(at=Point(1))])
     assert decode_value(codec, encode_value(codec, value)) == value

@@ -14,7 +14,7 @@ from typing import Annotated, Any, ClassVar, Final, get_args, get_origin
 
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import annotations_of
-from clusterkit.values.mutable import has_identity, is_mutable, record_fields
+from clusterkit.values.mutable import has_identity, instance_fields, is_mutable
 
 _WRAPPERS: Final = UserDict, UserList, ChainMap, SimpleNamespace
 """The standard library's classes that only wrap a dict or a list."""
@@ -64,7 +64,7 @@ def _mutable_in(root: object) -> object | None:
             continue
         if is_mutable(cls) or issubclass(cls, _WRAPPERS):
             return value
-        items = [getattr(value, name, None) for name in record_fields(cls)]
+        items = [getattr(value, name, None) for name in instance_fields(cls)]
         for item in value if issubclass(cls, tuple | frozenset) else items:  # type: ignore[attr-defined]
             if id(item) not in seen:
                 seen.add(id(item))

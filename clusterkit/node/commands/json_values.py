@@ -22,7 +22,7 @@ from clusterkit.actors.ref import ActorRef
 from clusterkit.core import HashRing
 from clusterkit.errors import EncodeError
 from clusterkit.text.passwords import HIDDEN
-from clusterkit.values.classes.registration import record_parts
+from clusterkit.values.classes.registration import instance_parts
 from clusterkit.values.packed import arrays
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ def _public_content(model: Any) -> Any:
 
 def _encoded(value: object) -> Any:
     try:
-        parts = record_parts(value)
+        parts = instance_parts(value)
     except ValueError as error:
         raise EncodeError(str(error)) from error
     if parts is None and arrays.is_numpy(value):

@@ -1,6 +1,6 @@
-"""`ArgumentCopier`: copies the containers and records in the arguments of one try.
+"""`ArgumentCopier`: copies the containers and instances in the arguments of one try.
 
-A step may get thousands of records. So the copier never takes them one by one. It takes all
+A step may get thousands of instances. So the copier never takes them one by one. It takes all
 values of one class at once, and then each of their fields as a column. That leaves most loops to
 builtins.
 """
@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.annotations.fields import is_named_tuple
 from clusterkit.introspection import pause_collector, resume_collector
 from clusterkit.sagas.steps.frozen_values import FrozenValues, by_class, is_tuple_like
-from clusterkit.sagas.steps.record_copies import RecordCopies
-from clusterkit.sagas.steps.record_layout import RecordLayout, layout_of
+from clusterkit.sagas.steps.instance_copies import InstanceCopies
+from clusterkit.sagas.steps.instance_layout import InstanceLayout, layout_of
 from clusterkit.values.mutable import CONTAINERS, IMMUTABLE, are_immutable
 
 if TYPE_CHECKING:
@@ -33,24 +33,24 @@ start it again and again, and reach its oldest generation. That takes longer tha
 class ArgumentCopier:
     """Makes shallow copies first, and fills them in `finish`. So cycles need no recursion.
 
-    A container is *guarded* if the try must not change it, as in a record. A step may use up a
-    list that it gets, even if a record has the same list. So that list gets two copies.
+    A container is *guarded* if the try must not change it, as in an instance. A step may use up a
+    list that it gets, even if an instance has the same list. So that list gets two copies.
 
     Args:
-        without_constants: Returns those of some records of one class that are no constants.
+        without_constants: Returns those of some instances of one class that are no constants.
 
     Attributes:
-        records: The copies of records, in groups of one class.
+        instances: The copies of instances, in groups of one class.
         guarded: The guarded copies of containers, likewise.
     """
 
     def __init__(self, without_constants: Callable[[list[Any]], list[Any]]) -> None:
-        self.records: list[RecordCopies] = []
+        self.instances: list[InstanceCopies] = []
         self.guarded: list[list[Any]] = []
         self._without_constants = without_constants
         self._frozen = FrozenValues()
         self._guarded_copies, self._free_copies = _Known(), _Known()
-        self._unfilled: deque[RecordCopies | tuple[list[Any], bool]] = deque()
+        self._unfilled: deque[InstanceCopies | tuple[list[Any], bool]] = deque()
         self._new_keys: list[tuple[list[Any], list[Any]]] = []
         self._has_paused = False
 
@@ -84,7 +84,7 @@ class ArgumentCopier:
             resume_collector()
 
     def copy_bound(self, value: Any) -> Any:
-        """Copy a named tuple, or an argument of a partial, only if there is a record in it."""
+        """Copy a named tuple, or an argument of a partial, only if there is an instance in it."""
         for part in within(value, lambda _: ()):
             if layout_of(type(part)) and self._frozen.is_changeable(part):
                 return self.copy([value], is_guarded=True)[0]
@@ -99,7 +99,7 @@ class ArgumentCopier:
 
     def _fill(self) -> None:
         while self._unfilled:
-            if isinstance(group := self._unfilled.popleft(), RecordCopies):
+            if isinstance(group := self._unfilled.popleft(), InstanceCopies):
                 group.fill(self.copy)
             else:
                 self._fill_containers(group[0], is_guarded=group[1])
@@ -111,7 +111,7 @@ class ArgumentCopier:
         if cls in CONTAINERS and (is_guarded or cls is not bytearray):
             return known.once(values, self._copy_containers, is_guarded)
         if layout := layout_of(cls):
-            return self._copy_records(layout, values)
+            return self._copy_instances(layout, values)
         if not is_tuple_like(cls) or are_immutable(chain.from_iterable(values)):
             return values
         if is_named_tuple(cls) and not is_guarded:
@@ -120,24 +120,26 @@ class ArgumentCopier:
             return [*map(self.copy_bound, values)] if has_parts else values
         return known.once(values, self._copy_tuples, is_guarded)
 
-    def _copy_records(self, layout: RecordLayout, records: list[Any]) -> list[Any]:
-        chosen = records
+    def _copy_instances(
+        self, layout: InstanceLayout, instances: list[Any]
+    ) -> list[Any]:
+        chosen = instances
         if layout.is_frozen:
             chosen = self._frozen.changeable(layout.cls, chosen)
         if chosen and layout.keeps_constants:
             chosen = self._without_constants(chosen)
         if not chosen:
-            return records
-        copies = self._guarded_copies.once(chosen, self._new_records, layout)
-        if len(chosen) == len(records):
+            return instances
+        copies = self._guarded_copies.once(chosen, self._new_instances, layout)
+        if len(chosen) == len(instances):
             return copies
         by_id = dict(zip(map(id, chosen), copies, strict=True))
-        return [*map(by_id.get, map(id, records), records)]
+        return [*map(by_id.get, map(id, instances), instances)]
 
-    def _new_records(self, records: list[Any], layout: RecordLayout) -> list[Any]:
-        self.records.append(group := RecordCopies(layout, records))
+    def _new_instances(self, instances: list[Any], layout: InstanceLayout) -> list[Any]:
+        self.instances.append(group := InstanceCopies(layout, instances))
         self._unfilled.append(group)
-        return group.records
+        return group.instances
 
     def _copy_containers(self, values: list[Any], is_guarded: bool) -> list[Any]:  # noqa: FBT001 - for `once`
         copies = [*map(type(values[0]).copy, values)]
@@ -226,7 +228,7 @@ def _replace_items(containers: list[Any], items: Iterator[Any]) -> None:
 
 
 def _replace_keys(containers: list[Any], keys: Iterator[Any]) -> None:
-    """Give dicts or sets the next keys. A record may compare by its identity."""
+    """Give dicts or sets the next keys. An instance may compare by its identity."""
     for container in containers:
         contents: Any = [*islice(keys, len(container))]
         if isinstance(container, dict):

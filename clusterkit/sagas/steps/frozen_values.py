@@ -1,4 +1,4 @@
-"""`FrozenValues`: tells the frozen records that hold mutable data from those that need no copy."""
+"""`FrozenValues`: tells the frozen instances that hold mutable data from those that need no copy."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from itertools import chain
 from typing import Any
 
 from clusterkit.annotations.fields import is_named_tuple
-from clusterkit.sagas.steps.record_layout import layout_of
+from clusterkit.sagas.steps.instance_layout import layout_of
 from clusterkit.values.mutable import CONTAINERS, IMMUTABLE
 
 
@@ -20,18 +20,18 @@ class FrozenValues:
     def __init__(self) -> None:
         self._is_changeable: dict[int, bool] = {}
 
-    def changeable(self, cls: Any, records: list[Any]) -> list[Any]:
-        """Return those of some frozen records of one class that hold mutable data."""
-        if not (columns := _parts(cls, records)):
+    def changeable(self, cls: Any, instances: list[Any]) -> list[Any]:
+        """Return those of some frozen instances of one class that hold mutable data."""
+        if not (columns := _parts(cls, instances)):
             return []
         if any(map(_are_mutable, columns)):
-            return records
+            return instances
         if not self._is_any_changeable(columns):
             return []
-        return [*filter(self.is_changeable, records)]
+        return [*filter(self.is_changeable, instances)]
 
     def is_changeable(self, value: Any) -> bool:
-        """Return whether a value is or holds a container or a record that is not frozen."""
+        """Return whether a value is or holds a container or an instance that is not frozen."""
         cls: Any = type(value)
         if not _is_frozen(cls):
             return _is_mutable(cls)

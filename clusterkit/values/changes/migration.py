@@ -58,8 +58,8 @@ def read_other_version(data: bytes, ours: Versioned, reader: Reader) -> Any:
             plain = _RowData(codec, reader).of_instance(data, MAX_DEPTH)
             return codec.read_older(plain, version)
     except (NewerState, DecodeError) as error:
-        if reader.findings is not None:
-            reader.findings.other_version = str(error)
+        if reader.stored is not None:
+            reader.stored.other_version = str(error)
         raise
 
 
@@ -84,7 +84,7 @@ class _RowData:
             return self._of(content, levels)
         cls = registered_class(name)
         if cls is not None and not _is_sent_by_fields(cls):
-            return self._of_built(msgpack.ExtType(ext.RECORD, data), name)
+            return self._of_built(msgpack.ExtType(ext.INSTANCE, data), name)
         if type(content) is not dict:
             if " " not in name:  # an enum is sent by name, and stored by value
                 raise DecodeError(f"the older state has a {name}, a class that is gone")
@@ -117,7 +117,7 @@ class _RowData:
             return pairs
         if type(value) is not msgpack.ExtType:
             return _written(value) if type(value) in (bytes, float) else value
-        if value.code == ext.RECORD:
+        if value.code == ext.INSTANCE:
             return self.of_instance(value.data, levels)
         if value.code in (ext.TUPLE, ext.SET, ext.FROZENSET):
             return self._of(_unpacked(value.data), levels)

@@ -35,7 +35,7 @@ from clusterkit.values.classes.class_codecs import (
     FINGERPRINT,
     OPTIONAL,
     VERSION_TAG,
-    Findings,
+    StoredContext,
 )
 from clusterkit.values.classes.field_codec import has_only_extras
 from clusterkit.values.classes.registration import field_names
@@ -58,7 +58,7 @@ class RenamedField(DecodeError):
     code = "renamed_field"
 
 
-class RenameDetector(Findings):
+class RenameDetector(StoredContext):
     """Looks for a renamed field in each instance while one stored value is decoded.
 
     Attributes:

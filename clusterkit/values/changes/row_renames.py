@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.errors import DecodeError
 from clusterkit.values.changes.rename_detector import build_and_compare
-from clusterkit.values.classes.class_codecs import Findings
+from clusterkit.values.classes.class_codecs import StoredContext
 from clusterkit.values.classes.registration import names_of
 from clusterkit.values.rows.objects import describe_rename
 
@@ -40,7 +40,7 @@ class PossibleRename(NamedTuple):
         )
 
 
-class RowRenames(Findings):
+class RowRenames(StoredContext):
     """Collects the `suspects` while one value is decoded."""
 
     __slots__ = ("_reader", "suspects")

@@ -58,8 +58,8 @@ class OptionalValue:
         self.label = label
 
 
-class Findings:
-    """Collects warnings while one stored value is encoded or decoded.
+class StoredContext:
+    """Tells a codec that a value is stored, and collects the warnings about that value.
 
     Args:
         takes_subclasses: Whether a subclass of a container, such as `defaultdict`, may be
@@ -121,17 +121,17 @@ class Reader:
     Attributes:
         declared: This node's copy of the store's history of classes.
         decode_optional: Decodes an `OptionalValue`; returns `MISSING` if that fails.
-        findings: Collects the warnings for a stored value; None for a message.
         retired: The fields that a host knows to be removed, and so not renamed.
+        stored: The context of a stored value; None for a message.
         takes_shortcut: Whether plain models are built by the shortcut `model`.
     """
 
-    __slots__ = ("declared", "decode_optional", "findings", "retired", "takes_shortcut")
+    __slots__ = ("declared", "decode_optional", "retired", "stored", "takes_shortcut")
 
     def __init__(self, decode_optional: Callable[[bytes], Any]) -> None:
         self.declared: Declared = {}
         self.decode_optional = decode_optional
-        self.findings: Findings | None = None
+        self.stored: StoredContext | None = None
         self.retired: dict[type, set[str]] = {}
         self.takes_shortcut = is_on("model")
 

@@ -155,8 +155,8 @@ class FieldCodec(ABC):
             if not self._is_trusted(values, content, reader, is_same=is_same):
                 raise error
             instance = self._assemble(sent)
-            if not is_same and reader.findings is not None:
-                reader.findings.unchecked[self._cls.__name__] = type(error).__name__
+            if not is_same and reader.stored is not None:
+                reader.stored.unchecked[self._cls.__name__] = type(error).__name__
         elif not is_same:
             return instance  # its values are equal, and of this version's types
         _restore(instance, sent, values, exactly=is_same)
@@ -166,7 +166,7 @@ class FieldCodec(ABC):
         self, values: dict[str, Any], content: Any, reader: Reader, *, is_same: bool
     ) -> bool:
         """Return whether to build an instance that the constructor has refused."""
-        is_stored = reader.findings is not None
+        is_stored = reader.stored is not None
         if is_same and (is_stored or self._fingerprint.has_code):
             return True  # the class's own code may have made a value of any type
         if not (is_same or is_stored):

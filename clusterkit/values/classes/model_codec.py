@@ -128,7 +128,7 @@ class ModelFields(FieldCodec):
             # have been filled in place, so stored work with one waits for that version.
             for name in {*content.get(OPTIONAL, ())} - self._fields.keys():
                 has_items = isinstance(sent.get(name), list | dict | set) and sent[name]
-                if reader.findings is None or not has_items:
+                if reader.stored is None or not has_items:
                     sent.pop(name, None)
         model = self._instance(sent, content, reader)
         if _CLASHES in content and model.model_extra is not None:

@@ -3,7 +3,7 @@
 `register.py` gives a class its name. A class that an annotation names gets its own name, if
 no other class has that. `annotated_classes.py` finds such classes.
 
-They travel as the extension type `RECORD`; `class_codecs.py` takes them apart.
+They travel as the extension type `INSTANCE`; `class_codecs.py` takes them apart.
 """
 
 from __future__ import annotations
@@ -364,7 +364,7 @@ def _place_of(cls: type) -> str:
     return f"{cls.__module__}.{cls.__qualname__}"
 
 
-def record_parts(
+def instance_parts(
     value: object,
     *,
     is_stored: bool = False,
@@ -408,8 +408,8 @@ def record_parts(
     return [entry.stored_name if is_stored else entry.name, content]
 
 
-def record_whole(reader: Reader, parts: Any) -> object:
-    """Build an instance from the `[name, content]` that `record_parts` returned.
+def instance_from_parts(reader: Reader, parts: Any) -> object:
+    """Build an instance from the `[name, content]` that `instance_parts` returned.
 
     Raises:
         ValueError: No class is registered here under that name.
@@ -421,11 +421,11 @@ def record_whole(reader: Reader, parts: Any) -> object:
         unknown = f"class {name!r} is not registered on this node"
         raise ValueError(name_clash(name) or unknown)
     cls: type = entry.cls
-    findings = reader.findings
+    context = reader.stored
     if _members_in(cls) and not entry.conversion.decode:
         content = with_members(cls, content, reader)
-    if findings is not None:
-        return findings.build(cls, entry.conversion, content, reader)
+    if context is not None:
+        return context.build(cls, entry.conversion, content, reader)
     if type(content) is dict and not content.keys() >= field_names(cls):
         from clusterkit.values.changes import rename_detector  # noqa: PLC0415 - a cycle
 
@@ -462,10 +462,10 @@ def has_members(cls: type) -> bool:
 def with_members(cls: type, fields: Any, reader: Reader) -> Any:
     """Return received fields of a class with the members of enums; see `members.py`."""
     restore = _members_in(cls)
-    if restore is not None and (findings := reader.findings):
-        if findings.keeps_plain:
+    if restore is not None and (context := reader.stored):
+        if context.keeps_plain:
             return fields
-        if findings.runtime_only:
+        if context.runtime_only:
             restore = _members_in(cls, runtime_only=True)
     return fields if restore is None else restore(fields)
 

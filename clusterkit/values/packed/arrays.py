@@ -21,7 +21,7 @@ from clusterkit.errors import not_installed
 from clusterkit.values.classes.class_codecs import Conversion
 from clusterkit.values.classes.registration import register_conversion
 from clusterkit.values.packed import dtypes
-from clusterkit.values.packed.extensions import RECORD
+from clusterkit.values.packed.extensions import INSTANCE
 from clusterkit.values.packed.headers import array_header, bin_header, pack
 
 if TYPE_CHECKING:
@@ -107,7 +107,7 @@ def packable(value: Any, longest: int, limit: int) -> Any:
         raise TooLarge(value.nbytes)
     if value.nbytes > longest:
         raise Long
-    return msgpack.ExtType(RECORD, b"".join(payload(value)))
+    return msgpack.ExtType(INSTANCE, b"".join(payload(value)))
 
 
 def payload(value: Any) -> list[Any]:
@@ -162,7 +162,7 @@ def pack_in_parts(value: Any, packer: Callable[[Any], bytes]) -> Iterator[Any]:
             yield from pack_in_parts(item, packer)
     else:
         parts = payload(value)
-        yield _EXT_32.pack(b"\xc9", sum(map(len, parts)), RECORD)
+        yield _EXT_32.pack(b"\xc9", sum(map(len, parts)), INSTANCE)
         yield from parts
 
 

@@ -234,9 +234,9 @@ class _DataclassCode:
 
     def codec(self) -> CompiledCodec:
         """Compile the functions for an extension value with keys."""
-        write = [*self._write(), f"result = new_tuple(ExtType, ({ext.RECORD}, data))"]
+        write = [*self._write(), f"result = new_tuple(ExtType, ({ext.INSTANCE}, data))"]
         read = [
-            f"if type(value) is not slice or value.start != {ext.RECORD}: raise CodecMiss",
+            f"if type(value) is not slice or value.start != {ext.INSTANCE}: raise CodecMiss",
             "data = value.stop",
             *self._read(),
             "else: raise CodecMiss",

@@ -104,7 +104,7 @@ def _tag_of(value: Any) -> object:
     """Return the name of an instance's class, another extension's code, or else the type."""
     if type(value) is not slice:
         return type(value)
-    return name_in(value.stop) if value.start == ext.RECORD else value.start
+    return name_in(value.stop) if value.start == ext.INSTANCE else value.start
 
 
 def of_leaves(*types: type) -> CompiledCodec:
@@ -301,7 +301,9 @@ def of_scalar(cls: type) -> CompiledCodec:
 
 def of_enum(cls: type, name: str, members: dict[bytes, Any]) -> CompiledCodec:
     """Return the codec for an enum; `members` maps encoded members to members."""
-    packed = {id(each): extension((ext.RECORD, data)) for data, each in members.items()}
+    packed = {
+        id(each): extension((ext.INSTANCE, data)) for data, each in members.items()
+    }
 
     def pack(value: Any, _: Pack) -> Any:
         if type(value) is not cls:
@@ -309,6 +311,6 @@ def of_enum(cls: type, name: str, members: dict[bytes, Any]) -> CompiledCodec:
         return packed[id(value)]
 
     def unpack(value: Any) -> Any:
-        return members[_data_of(value, ext.RECORD)]
+        return members[_data_of(value, ext.INSTANCE)]
 
     return CompiledCodec(pack, unpack, {cls: name.encode()}, 1)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from clusterkit.values.classes import registration
-from clusterkit.values.packed.extensions import RECORD
+from clusterkit.values.packed.extensions import INSTANCE
 from clusterkit.values.packed.keyless import MAX_WITH_KEYS, TooLongForRows
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ def end_pauses() -> None:
             entry.pause = 0
 
 
-def unpack_instance(data: bytes, depth_left: int, code: int = RECORD) -> Any:
+def unpack_instance(data: bytes, depth_left: int, code: int = INSTANCE) -> Any:
     """Return the instance in an extension value's bytes; None if the shortcut declines.
 
     The instance must nest fewer than `depth_left` levels deep.
@@ -119,7 +119,7 @@ def unpack_instance(data: bytes, depth_left: int, code: int = RECORD) -> Any:
     name = name_in(data)
     entry = registration.derived.get(name) or _of_name(name)
     codec = entry.codec and entry.codec_within(depth_left)
-    if code != RECORD:
+    if code != INSTANCE:
         codec = codec and entry.rows
     if codec is None:
         return None

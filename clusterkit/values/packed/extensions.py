@@ -30,7 +30,7 @@ UUID_: Final = 7
 DECIMAL: Final = 8
 NODE: Final = 9
 REF: Final = 10
-RECORD: Final = 11
+INSTANCE: Final = 11
 ROWS: Final = 12
 
 

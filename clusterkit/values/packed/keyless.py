@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgpack
 
 from clusterkit.values.classes.class_codecs import OPTIONAL
-from clusterkit.values.packed.extensions import RECORD, TUPLE
+from clusterkit.values.packed.extensions import INSTANCE, TUPLE
 
 MAX_WITH_KEYS: Final = 32 * 1024
 """Most bytes that a record with rows would have with keys: half of `MAX_WHOLE` in `wire/bulk.py`.
@@ -85,7 +85,7 @@ class _Expansion:
         if len(shape) != 1:
             name, fields = shape
             if type(value) is list:
-                return msgpack.ExtType(RECORD, self.of_row(name, fields, value))
+                return msgpack.ExtType(INSTANCE, self.of_row(name, fields, value))
         elif type(value) is list:
             return [self._of(shape[0], item) for item in value]
         elif type(value) is dict:

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.annotations import MISSING
 from clusterkit.values.classes.class_codecs import Reader
 from clusterkit.values.classes.registration import (
-    record_parts,
-    record_whole,
+    instance_from_parts,
+    instance_parts,
     registered_class,
     registered_name,
 )
@@ -194,13 +194,17 @@ def of_registered(cls: type, content: EncodedSchema) -> Schema | None:
     reader = Reader(lambda _: MISSING)
 
     def take(value: Any) -> Any:
-        parts = record_parts(value) if type(value) is cls else None
+        parts = instance_parts(value) if type(value) is cls else None
         if parts is None:
             raise TypeError(type(value))
         return parts[1]
 
     return Converted(
-        cls, content, take, lambda data: record_whole(reader, [name, data]), _NOT_NONE
+        cls,
+        content,
+        take,
+        lambda data: instance_from_parts(reader, [name, data]),
+        _NOT_NONE,
     )
 
 

@@ -1,6 +1,6 @@
 """Replaces some objects of a running state by those of a state that was just read from its row.
 
-An object that the state has twice stays at its first place. Among the fields of a record,
+An object that the state has twice stays at its first place. Among the fields of an instance,
 those with a container come first, so an item stays in its list rather than in a field that
 selects it.
 """

@@ -50,9 +50,9 @@ def deploy(monkeypatch):
         if hasattr(value, "a"):
             names = digest.declared_fields(type(value))
             return ["Payment", {name: getattr(value, name) for name in names}]
-        return registration.record_parts(value, is_stored=True)
+        return registration.instance_parts(value, is_stored=True)
 
-    monkeypatch.setattr(digest, "record_parts", parts)
+    monkeypatch.setattr(digest, "instance_parts", parts)
 
 
 @pytest.mark.parametrize("names", ["abc", "cab", "acbd", "abcdefg"])

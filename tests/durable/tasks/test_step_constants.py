@@ -9,7 +9,7 @@ from pydantic import BaseModel
 
 from clusterkit import DurableEntity, TaskRun, call, register, saga
 from clusterkit.entities.constants import MOST_CONSTANTS
-from clusterkit.sagas.steps.constant_records import MOST_ENTRIES, _ConstantRecords
+from clusterkit.sagas.steps.constant_instances import MOST_ENTRIES, _ConstantInstances
 from tests.durable.tasks.sagas import once
 from tests.store.nodes import node_with
 
@@ -129,7 +129,7 @@ async def test_a_constant_is_itself_on_a_real_node(tmp_path, monkeypatch):
 
 
 def test_the_search_skips_a_huge_table_and_finds_what_is_beside_it(monkeypatch):
-    search = _ConstantRecords(Tariff, __name__)
+    search = _ConstantInstances(Tariff, __name__)
     for _ in range(2):  # the second module replaces the first
         module = ModuleType(LATE)
         module.TABLE = [Tariff([])] * (MOST_ENTRIES + 1)

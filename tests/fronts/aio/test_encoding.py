@@ -107,7 +107,7 @@ async def hub_and_client(config=None):
 @pytest.fixture
 def work(monkeypatch):
     """Return what counts how often a `Crate` was encoded and decoded since last."""
-    encoded, parts = [], registration.record_parts
+    encoded, parts = [], registration.instance_parts
 
     def counting(value, **options):
         if options and type(value) is Crate:  # without options it is only checked
@@ -120,7 +120,7 @@ def work(monkeypatch):
         built.clear()
         return counts
 
-    monkeypatch.setattr(registration, "record_parts", counting)
+    monkeypatch.setattr(registration, "instance_parts", counting)
     return since
 
 

@@ -20,7 +20,7 @@ import msgpack
 import pydantic
 
 from clusterkit.values.classes.register import register
-from clusterkit.values.classes.registration import record_parts
+from clusterkit.values.classes.registration import instance_parts
 from clusterkit.values.packed import arrays
 from clusterkit.wire import messages as m
 from clusterkit.wire.reassembly import MIN_PIECE
@@ -253,7 +253,7 @@ class FuzzedModel(pydantic.BaseModel):
     note: Any = None
 
 
-MODEL = record_parts(FuzzedModel(price=1, tags=["a"]), with_fingerprint=True)
+MODEL = instance_parts(FuzzedModel(price=1, tags=["a"]), with_fingerprint=True)
 
 
 def model(rng: Random) -> Any:

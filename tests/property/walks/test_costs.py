@@ -23,9 +23,9 @@ from clusterkit.entities.references import References
 from clusterkit.node.commands.json_values import json_value
 from clusterkit.sagas.steps.try_copies import TryCopies
 from clusterkit.values.classes import members
-from clusterkit.values.classes.class_codecs import Findings
+from clusterkit.values.classes.class_codecs import StoredContext
 from clusterkit.values.classes.registration import register_annotations
-from clusterkit.values.local_copy import snapshot
+from clusterkit.values.local_copy import copy_value
 from clusterkit.values.rows.result import result_codec
 from clusterkit.values.rows.row import StateCodec
 from clusterkit.values.rows.secrets import _search
@@ -81,7 +81,7 @@ def restoring(shape):
 
 @walk(keeps_shared_parts=True, depth=10)
 def local_copy(_, value):
-    return partial(snapshot, value)
+    return partial(copy_value, value)
 
 
 @walk(most_growth=PACKED_TWICE)
@@ -100,14 +100,14 @@ def decoding(_, value):
 @walk(most_growth=PACKED_TWICE)
 def encoding_for_a_table(_, value):
     codec = a_codec()
-    return lambda: encode_stored(codec, value, Findings())
+    return lambda: encode_stored(codec, value, StoredContext())
 
 
 @walk()
 def decoding_from_a_table(_, value):
     codec = a_codec()
-    data = encode_stored(codec, value, Findings())
-    return lambda: decode_stored(codec, data, Findings())
+    data = encode_stored(codec, value, StoredContext())
+    return lambda: decode_stored(codec, data, StoredContext())
 
 
 @walk()
@@ -118,7 +118,7 @@ def enums_of_a_remote_call(shape, value):
 
 @walk(keeps_shared_parts=True)
 def enums_of_a_local_call(shape, value):
-    return partial(restoring(shape), [snapshot(value)], {})
+    return partial(restoring(shape), [copy_value(value)], {})
 
 
 @walk()

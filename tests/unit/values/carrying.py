@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from clusterkit.values.classes.class_codecs import Findings
+from clusterkit.values.classes.class_codecs import StoredContext
 from clusterkit.values.packed.headers import array_header
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
@@ -22,8 +22,8 @@ def carry(value):
 
 
 def stored(value):
-    return encode_stored(Codec(2**20), value, Findings())
+    return encode_stored(Codec(2**20), value, StoredContext())
 
 
 def loaded(data):
-    return decode_stored(Codec(2**20), data, Findings())
+    return decode_stored(Codec(2**20), data, StoredContext())

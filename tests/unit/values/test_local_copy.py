@@ -1,4 +1,4 @@
-"""A snapshot has the types and the shape of its value, and shares only what is no data."""
+"""A local copy has the types and the shape of its value, and shares only what is no data."""
 
 import builtins
 import sys
@@ -20,7 +20,7 @@ import pytest
 from clusterkit import register
 from clusterkit.errors import EncodeError
 from clusterkit.values.classes.registration import register_annotations
-from clusterkit.values.local_copy import arguments, snapshot
+from clusterkit.values.local_copy import arguments, copy_value
 
 pytestmark = pytest.mark.usefixtures("own_names")
 
@@ -78,7 +78,7 @@ def test_a_record_is_copied_with_its_cycles_and_shared_parts(make):
     shared = [1]
     value = make()(held=[shared, shared])
     value.held.append(value)
-    copy = snapshot(value)
+    copy = copy_value(value)
     shared.clear()
     assert type(copy) is type(value)
     assert copy.held[0] == [1]
@@ -91,7 +91,7 @@ def test_a_long_chain_of_records_is_copied(make):
     cls, value = make(), (end := [1])
     for _ in range(DEEP):
         value = cls(held=value)
-    copy = snapshot(value)
+    copy = copy_value(value)
     for _ in range(DEEP):
         copy = copy.held
     assert (copy, copy is end) == ([1], False)
@@ -100,14 +100,14 @@ def test_a_long_chain_of_records_is_copied(make):
 @each_record
 def test_a_record_that_holds_a_lock_stays_shared(make):
     value = [make()(held={"lock": threading.Lock()})]
-    assert snapshot(value) is value
+    assert copy_value(value) is value
 
 
 @pytest.mark.parametrize("options", [{}, {"eq": False}, {"unsafe_hash": True}])
 def test_a_record_of_numbers_is_copied_unless_it_is_frozen(options):
     value, constant = a_dataclass(**options)(1), travelling(Seat)(1)
-    assert snapshot(value) is not value
-    assert snapshot(constant) is constant
+    assert copy_value(value) is not value
+    assert copy_value(constant) is constant
 
 
 @dataclass(frozen=True)
@@ -125,7 +125,7 @@ def test_a_constant_stays_the_same_object_at_any_depth(name, held):
     cls = RECORDS[name]()
     constant = cls(held=cls(held=held))
     value = cls(held=(constant, []))
-    copy = snapshot(value)
+    copy = copy_value(value)
     assert copy.held[0] is constant
     assert copy.held[1] is not value.held[1]
 
@@ -135,7 +135,7 @@ def test_deep_containers_are_copied(wrap):
     value = end = [1]
     for _ in range(DEEP):
         value = wrap(value)
-    copy = snapshot(value)
+    copy = copy_value(value)
     for _ in range(DEEP):
         copy = copy[0]
     assert (copy, copy is end) == ([1], False)
@@ -168,20 +168,20 @@ CONTAINERS = [
 @pytest.mark.parametrize("wrap", CONTAINERS)
 @pytest.mark.parametrize("held", [[1], {1}, bytearray(b"a"), Counter("a")], ids=repr)
 def test_a_container_keeps_its_type_and_settings(wrap, held):
-    copy = snapshot(value := wrap(held))
+    copy = copy_value(value := wrap(held))
     assert (type(copy), repr(copy)) == (type(value), repr(value))
     assert copy[0] is not held
 
 
 def test_a_dict_that_is_its_own_attributes_stays_that():
-    copy = snapshot(value := Attributes(held=[1]))
+    copy = copy_value(value := Attributes(held=[1]))
     assert copy.held is copy["held"] is not value.held
 
 
 def test_keys_and_the_items_of_sets_are_the_same_copies_as_elsewhere():
     node = a_dataclass(eq=False)(1)
     key = Pair(node)
-    own, keyed, items, frozen = snapshot([node, {key: 1}, {node}, frozenset([key])])
+    own, keyed, items, frozen = copy_value([node, {key: 1}, {node}, frozenset([key])])
     assert own is not node
     assert (keyed, items, frozen) == ({Pair(own): 1}, {own}, {Pair(own)})
 
@@ -201,7 +201,7 @@ def test_what_is_no_field_is_copied_too():
             self.index = {}
 
     order, basket = Order(more=[]), Basket[int]()
-    own_order, own_basket = snapshot([order, basket])
+    own_order, own_basket = copy_value([order, basket])
     for part in order._seen, order.more, basket.late:
         part.append(1)
     order.note, basket.index[1] = "set", 1
@@ -213,7 +213,7 @@ def test_what_is_no_field_is_copied_too():
 def test_a_root_model_and_an_exception_are_copied():
     root = travelling(type("Rows", (pydantic.RootModel[list[int]],), {}))([1])
     error = register(a_dataclass(Exception))(held=[1])
-    own_root, own_error = snapshot([root, error])
+    own_root, own_error = copy_value([root, error])
     root.root.clear()
     error.held.clear()
     assert (own_root.root, own_error.held) == ([1], [1])
@@ -226,9 +226,9 @@ class Bag:
 
 def test_a_plain_class_is_shared_until_it_is_registered():
     bag = Bag([1])
-    assert snapshot(bag) is bag
+    assert copy_value(bag) is bag
     register(Bag, encode=lambda bag: bag.items, decode=Bag)
-    copy = snapshot(bag)
+    copy = copy_value(bag)
     bag.items.clear()
     assert copy.items == [1]
 
@@ -238,25 +238,25 @@ def test_a_copy_that_fails_raises_instead_of_sharing():
     with pytest.raises(
         EncodeError, match=r"a list cannot be copied.*ZeroDivisionError"
     ):
-        snapshot([Bag([])])
+        copy_value([Bag([])])
 
 
 @pytest.mark.parametrize("held", [object(), len, Bag([]).__init__, Bag, lambda: 0])
 def test_an_object_with_an_identity_keeps_its_whole_value_shared(held):
     for value in [[], held], {held: []}, {held}:
-        assert snapshot(value) is value
+        assert copy_value(value) is value
 
 
 def test_proxies_and_classes_that_cannot_travel_stay_inside_a_copy():
     unnamed = dataclass(type("Unnamed", (), {"__annotations__": {"held": list}}))([])
     value = [MappingProxyType({}), unnamed]
-    copy = snapshot(value)
+    copy = copy_value(value)
     assert copy is not value
     assert [*map(id, copy)] == [*map(id, value)]
 
 
 def test_a_view_does_not_follow_its_buffer():
-    copy = snapshot(memoryview(buffer := bytearray(b"a")))
+    copy = copy_value(memoryview(buffer := bytearray(b"a")))
     buffer[0] = 0
     assert copy == b"a"
 
@@ -270,7 +270,7 @@ def test_a_view_does_not_follow_its_buffer():
     ],
 )
 def test_a_buffer_is_copied_once(buffer):
-    copy, again = snapshot([buffer, buffer])
+    copy, again = copy_value([buffer, buffer])
     assert copy is again is not buffer
     assert (type(copy), copy) == (type(buffer), buffer)
 
@@ -289,13 +289,13 @@ class Settable(Viewed):
 
 @pytest.mark.parametrize("held", [Viewed(a=[1]), sys.version_info, sys.flags], ids=type)
 def test_a_container_that_cannot_be_rebuilt_stays_inside_a_copy(held):
-    copy = snapshot(value := [held])
+    copy = copy_value(value := [held])
     assert copy is not value
     assert copy[0] is held
 
 
 def test_dicts_that_make_their_attributes_anew_are_not_mixed_up():
-    copy = snapshot(value := [Settable({n: [n]}) for n in range(9)])
+    copy = copy_value(value := [Settable({n: [n]}) for n in range(9)])
     assert copy == value
     assert copy[0][0] is not value[0][0]
 
@@ -305,14 +305,14 @@ def test_frozen_records_in_a_cycle_are_constants_only_if_none_holds_a_list():
     for end, is_constant in (1, True), ([1], False):
         inner = cls(None)
         object.__setattr__(inner, "held", outer := cls((inner, end)))
-        copies = snapshot([outer, inner])
+        copies = copy_value([outer, inner])
         assert [copies[0] is outer, copies[1] is inner] == [is_constant] * 2
         assert copies[1].held is copies[0]
 
 
 @pytest.mark.parametrize("shared", [(1, 2), frozenset({1, 2}), (Decimal(1),)], ids=repr)
 def test_a_constant_container_is_noted_so_that_it_is_searched_once(shared):
-    assert snapshot([shared], parts := {})[0] is parts[id(shared)] is shared
+    assert copy_value([shared], parts := {})[0] is parts[id(shared)] is shared
 
 
 @pytest.mark.skipif(sys.version_info < (3, 15), reason="it needs frozendict")
@@ -324,17 +324,17 @@ def test_a_frozendict_is_copied_as_a_tuple_is():
     held.append(
         value := frozendict(held=held, own=own, record=record, constant=constant)
     )
-    copy = snapshot(value)
+    copy = copy_value(value)
     assert copy["held"] is copy["own"]["held"] is not held
     assert (type(copy), type(copy["own"])) == (frozendict, type(own))
     assert copy["held"][1] is copy
     assert copy["record"] is record
     assert copy["constant"] is constant
     several = [frozendict(a=[n]) for n in range(9)]
-    assert snapshot(several) == several
+    assert copy_value(several) == several
     for _ in range(DEEP):
         value = frozendict(held=(value,))
-    assert snapshot(value) is not value
+    assert copy_value(value) is not value
 
 
 def test_arguments_share_parts_with_each_other_and_a_lock_affects_only_its_own():

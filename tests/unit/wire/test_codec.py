@@ -422,11 +422,11 @@ def test_a_valid_value_after_an_invalid_one_does_not_clear_the_mark(codec):
         (ext.DECIMAL, ["one"], "extension type 8: InvalidOperation"),
         (ext.NODE, [["foo", "127.0.0.1"]], "extension type 9: ValueError"),
         (ext.NODE, [["foo", "127.0.0.1", 0]], "extension type 9: ConfigError: port 0"),
-        (ext.RECORD, [["Unheard", {}]], "'Unheard' is not registered on this node"),
-        (ext.RECORD, [["Box", {}]], "missing 1 required positional argument"),
-        (ext.RECORD, [["Box", []]], "extension type 11: AttributeError"),
-        (ext.RECORD, [["Picky", {"n": -1}]], "extension type 11: KeyError"),
-        (ext.RECORD, [[[], {}]], "extension type 11: TypeError"),
+        (ext.INSTANCE, [["Unheard", {}]], "'Unheard' is not registered on this node"),
+        (ext.INSTANCE, [["Box", {}]], "missing 1 required positional argument"),
+        (ext.INSTANCE, [["Box", []]], "extension type 11: AttributeError"),
+        (ext.INSTANCE, [["Picky", {"n": -1}]], "extension type 11: KeyError"),
+        (ext.INSTANCE, [[[], {}]], "extension type 11: TypeError"),
     ],
 )
 def test_a_value_that_cannot_be_built_is_marked_with_the_reason(
@@ -450,8 +450,8 @@ def test_the_values_beside_an_undecodable_one_arrive(codec):
 @pytest.mark.parametrize(
     "value",
     [
-        extension(ext.RECORD, ["Blind", {"shown": msgpack.ExtType(99, b"")}]),
-        extension(ext.RECORD, ["Box", {"inside": [msgpack.ExtType(99, b"")]}]),
+        extension(ext.INSTANCE, ["Blind", {"shown": msgpack.ExtType(99, b"")}]),
+        extension(ext.INSTANCE, ["Box", {"inside": [msgpack.ExtType(99, b"")]}]),
         extension(ext.TUPLE, [1, msgpack.ExtType(99, b"")]),
         extension(ext.SET, [msgpack.ExtType(99, b"")]),
     ],
@@ -474,7 +474,7 @@ def test_a_value_with_an_undecodable_one_inside_is_undecodable(codec, value):
 )
 def test_a_reason_is_short_and_can_be_sent(codec, monkeypatch, trouble):
     monkeypatch.setattr(Picky, "trouble", trouble)
-    bad = arrive(codec, extension(ext.RECORD, ["Picky", {"n": -1}]))
+    bad = arrive(codec, extension(ext.INSTANCE, ["Picky", {"n": -1}]))
     assert len(msgpack.packb(bad.reason)) <= MAX_REASON + 32
 
 
@@ -498,7 +498,7 @@ def test_extensions_nested_deeper_are_undecodable(codec):
 @pytest.mark.parametrize("levels", [MAX_DEPTH - 1, MAX_DEPTH])
 def test_the_fields_of_a_dataclass_count_towards_the_depth(codec, levels):
     fields = {"inside": nest(levels, WRAPS["list"])}
-    built = arrive(codec, extension(ext.RECORD, ["Box", fields]))
+    built = arrive(codec, extension(ext.INSTANCE, ["Box", fields]))
     assert type(built) is (Box if levels < MAX_DEPTH else Undecodable)
 
 
@@ -533,7 +533,7 @@ def test_an_unhashable_map_key_is_a_protocol_error(codec, monkeypatch):
         raise LookupError("\ud800" * 1_000)
 
     monkeypatch.setattr(Box, "__hash__", refuse)
-    key = extension(ext.RECORD, ["Box", {"inside": 1}])
+    key = extension(ext.INSTANCE, ["Box", {"inside": 1}])
     with pytest.raises(ProtocolError, match="LookupError"):
         arrive(codec, b"\x81", key, b"\x01")
 

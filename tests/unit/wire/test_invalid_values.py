@@ -179,7 +179,7 @@ class Choosy:
 
 
 def test_the_answer_to_a_large_invalid_value_is_small():
-    value = msgpack.ExtType(ext.RECORD, msgpack.packb(["Choosy", {"n": "x" * 2**17}]))
+    value = msgpack.ExtType(ext.INSTANCE, msgpack.packb(["Choosy", {"n": "x" * 2**17}]))
     play = play_session(max_message=2**22).sends().receives(call(7, value))
     assert len(play.session.next_frame(0.0)) < 500
 

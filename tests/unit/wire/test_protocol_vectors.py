@@ -291,7 +291,7 @@ def test_the_page_lists_every_extension_type():
     assert listed == {
         *extensions.DECODERS,
         extensions.REF,
-        extensions.RECORD,
+        extensions.INSTANCE,
         extensions.ROWS,
     }
 

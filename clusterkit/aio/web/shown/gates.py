@@ -12,7 +12,7 @@ from pydantic_core import (
     core_schema,
 )
 
-from clusterkit.aio.web.shown.kinds import COLLECTIONS, class_of, is_map, is_record
+from clusterkit.aio.web.shown.kinds import COLLECTIONS, class_of, has_fields, is_map
 from clusterkit.aio.web.shown.refusals import Unshowable
 from clusterkit.annotations.evaluation import Unknown
 from clusterkit.annotations.fields import (
@@ -136,12 +136,12 @@ def collection(prepared: Any, cls: type) -> Any:
 
 
 def _is_misplaced(value: Any, cls: type) -> bool:
-    """Return whether a value is a record, and no `cls`. Pydantic would iterate over its fields."""
+    """Return whether a value has fields, and is no `cls`. Pydantic would iterate over its fields."""
     is_named_tuple_there = isinstance(value, tuple) and isinstance(value, cls)
-    return is_record(type(value)) and not is_named_tuple_there
+    return has_fields(type(value)) and not is_named_tuple_there
 
 
-def record(
+def with_fields(
     prepared: Any,
     cls: type,
     restrict: Callable[[Any], Any],

@@ -1,4 +1,4 @@
-"""Keeps pydantic from showing more of a record than its own class, or its annotation, allows."""
+"""Keeps pydantic from showing more of an instance than its own class, or its annotation, allows."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from pydantic import TypeAdapter
 
-from clusterkit.aio.web.shown.kinds import class_of, is_of_pydantic, is_record
+from clusterkit.aio.web.shown.kinds import class_of, has_fields, is_of_pydantic
 from clusterkit.aio.web.shown.masks import hidden_by, is_excluded, stricter_fields
 from clusterkit.aio.web.shown.refusals import Unshowable
 from clusterkit.annotations.fields import declared_fields, field_types, is_named_tuple
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Guards:
-    """What a prepared type does with a record before pydantic sees it.
+    """What a prepared type does with an instance before pydantic sees it.
 
     Args:
         writer_for: Returns the writer for an annotation.
@@ -36,18 +36,20 @@ class Guards:
     def restricted(self, declared: Any, value: Any) -> Any:
         """Return a value without what its own classes hide, and the declared class would show."""
         own: type = type(value)
-        if is_record(own):
-            value = self._restricted_record(declared, value)
+        if has_fields(own):
+            value = self._restricted_instance(declared, value)
         if not is_of_pydantic(declared) or is_of_pydantic(own):
             return value
         # Pydantic is about to make a model of it, and no guard runs inside of a model.
-        restrict = partial(self._restricted_parts, self._writer_for(declared).records)
-        if not is_record(own):
+        restrict = partial(
+            self._restricted_parts, self._writer_for(declared).field_classes
+        )
+        if not has_fields(own):
             return restrict(value)
         names = declared_fields(declared).keys() & declared_fields(own)
         return replaced(value, {name: restrict(getattr(value, name)) for name in names})
 
-    def _restricted_record(self, declared: Any, value: Any) -> Any:
+    def _restricted_instance(self, declared: Any, value: Any) -> Any:
         own: type = type(value)
         fields = {}
         for name in stricter_fields(own, declared):
@@ -64,19 +66,19 @@ class Guards:
             fields[name] = writer.validate(data[name], by_name=True)
         return replaced(value, fields) if fields else value
 
-    def _restricted_parts(self, records: list[Any], value: Any) -> Any:
-        """Restrict each record in a value for the one of `records` that it is most like."""
+    def _restricted_parts(self, field_classes: list[Any], value: Any) -> Any:
+        """Restrict each instance in a value for the one of `field_classes` that it is most like."""
         cls: type = type(value)
-        restrict = partial(self._restricted_parts, records)
+        restrict = partial(self._restricted_parts, field_classes)
         if cls in (list, tuple, deque):
             return cls(map(restrict, value))
         if isinstance(value, dict):
             return {key: restrict(item) for key, item in value.items()}
-        if not is_record(cls) or cls in map(class_of, records):
+        if not has_fields(cls) or cls in map(class_of, field_classes):
             return value
         names = declared_fields(cls).keys()
-        alike = [each for each in records if class_of(each) in cls.__mro__]
-        alike += [each for each in records if names >= field_types(each).keys()]
+        alike = [each for each in field_classes if class_of(each) in cls.__mro__]
+        alike += [each for each in field_classes if names >= field_types(each).keys()]
         return self.restricted(alike[0], value) if alike else value
 
     def check_loose_fields(self, model: Any, types: dict[str, Any], value: Any) -> None:
@@ -106,14 +108,14 @@ class Guards:
         return [*data.values()] if isinstance(data, dict) else data
 
 
-def replaced(record: Any, fields: dict[str, Any]) -> Any:
-    """Return a copy of a record with other values, also if its class is frozen."""
-    if is_named_tuple(type(record)):
-        return record._replace(**fields)
-    record = copy(record)
+def replaced(instance: Any, fields: dict[str, Any]) -> Any:
+    """Return a copy of an instance with other values, also if its class is frozen."""
+    if is_named_tuple(type(instance)):
+        return instance._replace(**fields)
+    instance = copy(instance)
     for name, item in fields.items():
-        object.__setattr__(record, name, item)
-    return record
+        object.__setattr__(instance, name, item)
+    return instance
 
 
 @lru_cache(maxsize=1024)

@@ -40,7 +40,7 @@ def is_open(cls: Any) -> bool:
     return cls in (Any, object, Signature.empty) or getattr(cls, "_is_protocol", False)
 
 
-def is_record(cls: Any) -> bool:
+def has_fields(cls: Any) -> bool:
     """Return whether a class has fields. A model may have some that it does not declare."""
     is_candidate = isinstance(cls, type) and not issubclass(cls, Enum)
     return is_candidate and (bool(declared_fields(cls)) or is_model(cls))
@@ -54,13 +54,13 @@ def is_of_pydantic(cls: Any) -> bool:
 def is_standard(cls: Any) -> bool:
     """Return whether a class is one of the standard library, and has no fields."""
     package = cls.__module__.partition(".")[0]
-    return package in sys.stdlib_module_names and not is_record(cls)
+    return package in sys.stdlib_module_names and not has_fields(cls)
 
 
 def is_container(cls: Any) -> bool:
     """Return whether the instances of a class hold other values, and have no fields."""
     is_iterable = isinstance(cls, type) and issubclass(cls, Iterable)
-    return is_iterable and not (issubclass(cls, str | bytes | Enum) or is_record(cls))
+    return is_iterable and not (issubclass(cls, str | bytes | Enum) or has_fields(cls))
 
 
 def is_map(cls: Any) -> bool:
@@ -83,11 +83,11 @@ def is_plain(annotation: Any) -> bool:
 
 
 def has_no_fields(value: Any) -> bool:
-    """Return whether a value surely holds neither a record nor a dict, at any depth."""
+    """Return whether a value surely holds neither an instance nor a dict, at any depth."""
     cls = type(value)
     if cls in LEAVES:
         return True
-    if is_record(cls):
+    if has_fields(cls):
         return False
     if isinstance(value, COLLECTIONS):
         return LEAVES.issuperset(map(type, value)) or all(map(has_no_fields, value))
@@ -110,11 +110,11 @@ def parts_of(annotation: Any) -> list[Any]:
         waiting += get_args(part)
         if isinstance(cls, TypeVar) or is_alias(cls):
             waiting.append(filled(meaning_of(cls), part))
-        elif is_record(cls):
+        elif has_fields(cls):
             waiting += field_types(part).values()
     return [*found.values()]
 
 
-def records_in(annotation: Any) -> list[Any]:
+def field_classes_in(annotation: Any) -> list[Any]:
     """Return the parts of an annotation that have fields."""
-    return [part for part in parts_of(annotation) if is_record(class_of(part))]
+    return [part for part in parts_of(annotation) if has_fields(class_of(part))]

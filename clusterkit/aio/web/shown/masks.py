@@ -15,11 +15,11 @@ from pydantic.fields import FieldInfo
 from clusterkit.aio.web.shown.kinds import (
     UNIONS,
     class_of,
+    field_classes_in,
+    has_fields,
     is_container,
     is_open,
-    is_record,
     parts_of,
-    records_in,
 )
 from clusterkit.aio.web.shown.refusals import Unshowable
 from clusterkit.annotations.fields import declared_fields, field_types, is_secret_type
@@ -85,13 +85,13 @@ def _is_loose(part: Any) -> bool:
     if class_of(part) in UNIONS:
         classes = [class_of(each) for each in members_of(part) if each is not NoneType]
         has_container = any(map(is_container, classes))
-        return len(classes) > 1 and has_container and bool(records_in(part))
+        return len(classes) > 1 and has_container and bool(field_classes_in(part))
     return isinstance(part, TypeVar) or hasattr(class_of(part), "__attrs_attrs__")
 
 
 def _narrows(own: Any, declared: Any) -> bool:
-    """Return whether a field's `own` type names a record where `declared` may allow anything."""
-    if own == declared or not records_in(own):
+    """Return whether an `own` type names a class with fields where `declared` may allow anything."""
+    if own == declared or not field_classes_in(own):
         return False
     return any(
         is_container(part) or any(map(is_open, members_of(part)))
@@ -104,7 +104,7 @@ def _masks_in(annotation: Any) -> set[Any]:
     found = set()
     for part in parts_of(annotation):
         found |= _masks_of(part)
-        if is_record(cls := class_of(part)):
+        if has_fields(cls := class_of(part)):
             found |= _model_serializers(cls)
             found |= {(n, m) for n in declared_fields(cls) for m in _masks_on(cls, n)}
         elif isinstance(cls, type) and is_secret_type(cls):

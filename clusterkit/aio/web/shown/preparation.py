@@ -24,13 +24,13 @@ from clusterkit.aio.web.shown.kinds import (
     COLLECTIONS,
     UNIONS,
     class_of,
+    has_fields,
     identity_of,
     is_container,
     is_map,
     is_of_pydantic,
     is_open,
     is_plain,
-    is_record,
     is_standard,
 )
 from clusterkit.aio.web.shown.masks import is_excluded, loose_fields
@@ -70,7 +70,7 @@ class Preparation:
     Args:
         shown: Writes a part of a value by an annotation.
         write_own: Writes a part of a value by its own class.
-        guards: They get each record before pydantic does.
+        guards: They get each instance before pydantic does.
     """
 
     def __init__(
@@ -151,7 +151,7 @@ class Preparation:
         if is_open(cls):
             return self._by_own_class(object, rivals)
         if is_typed_dict(cls) or fields_of(cls) or _writes_without_fields(cls):
-            return gates.beside_rivals(self._for_record(hint, rivals), hint, rivals)
+            return gates.beside_rivals(self._for_instance(hint, rivals), hint, rivals)
         if hasattr(cls, "__get_pydantic_core_schema__") and not is_model(cls):
             return hint
         if issubclass(cls, (Mapping, *COLLECTIONS)) or (
@@ -164,9 +164,9 @@ class Preparation:
         write = self._write_own
         if cls is object and not rivals:  # the same, but faster
             return Annotated[Any, PlainSerializer(write, return_type=Any)]
-        records = [record for rival in rivals for record in _records_of(rival)]
-        if cls is object and records:
-            item = _union_of([*records, Any])
+        field_classes = [each for rival in rivals for each in _field_classes_of(rival)]
+        if cls is object and field_classes:
+            item = _union_of([*field_classes, Any])
             return gates.instances_of(cls, rivals, partial(self._write_items, item))
         return gates.instances_of(cls, rivals, write)
 
@@ -189,10 +189,10 @@ class Preparation:
     def _for_item(self, hint: Any, owner: Any, rivals: list[Any]) -> Any:
         if not is_open(hint):
             return self.type_for(hint, owner, rivals)
-        records = [each for each in rivals if is_record(class_of(each))]
-        return self._for_union((*records, hint), owner, [])
+        field_classes = [each for each in rivals if has_fields(class_of(each))]
+        return self._for_union((*field_classes, hint), owner, [])
 
-    def _for_record(self, hint: Any, rivals: list[Any]) -> Any:
+    def _for_instance(self, hint: Any, rivals: list[Any]) -> Any:
         cls, check = class_of(hint), None
         if is_typed_dict(cls):
             return self._stand_in(hint)
@@ -206,7 +206,7 @@ class Preparation:
             if loose := loose_fields(hint):
                 check = partial(self._guards.check_loose_fields, hint, loose)
         restrict = partial(self._guards.restricted, hint)
-        return gates.record(prepared, cls, restrict, check)
+        return gates.with_fields(prepared, cls, restrict, check)
 
     def _stand_in(self, hint: Any) -> Any:
         if (key := identity_of(hint)) not in self._stand_ins:
@@ -230,7 +230,7 @@ class Preparation:
         """Write a value for the `Any` of `Profile | Any`; each `Profile` in it is still one."""
         if isinstance(value, dict):
             return {key: self._shown(each, item) for key, each in value.items()}
-        if isinstance(value, COLLECTIONS) and not is_record(type(value)):
+        if isinstance(value, COLLECTIONS) and not has_fields(type(value)):
             return [self._shown(each, item) for each in value]
         return self._write_own(value)
 
@@ -263,16 +263,16 @@ def _types_in(hints: Iterable[Any]) -> list[Any]:
     return [member for member in members if member not in (NoneType, ...)]
 
 
-def _records_of(hint: Any) -> list[Any]:
+def _field_classes_of(hint: Any) -> list[Any]:
     """Return a type if it has fields, or else those of its arguments that have."""
-    if is_record(class_of(hint)):
+    if has_fields(class_of(hint)):
         return [hint]
     arguments = get_args(hint) if isinstance(class_of(hint), type) else ()
-    return [each for each in _types_in(arguments) if is_record(class_of(each))]
+    return [each for each in _types_in(arguments) if has_fields(class_of(each))]
 
 
 def _rivals_of_items(cls: type, rivals: list[Any]) -> list[Any]:
-    """Return the records that rival containers declare, as in `list[Profile] | list[Any]`."""
+    """Return the classes with fields of rival containers, as in `list[Profile] | list[Any]`."""
     items = [
         item
         for rival in rivals

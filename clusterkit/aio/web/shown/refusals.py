@@ -8,7 +8,7 @@ from typing import Any, Final
 from pydantic import ValidationError
 from pydantic_core import PydanticSerializationError
 
-from clusterkit.aio.web.shown.kinds import class_of, records_in
+from clusterkit.aio.web.shown.kinds import class_of, field_classes_in
 from clusterkit.annotations.fields import declared_fields
 
 noted: Final[ContextVar[list[Unshowable]]] = ContextVar("noted")
@@ -47,7 +47,7 @@ def _reason_for_misfit(error: ValidationError, annotation: Any) -> str:
         if isinstance(refusal := misfit.get("ctx", {}).get("error"), Unshowable):
             return str(refusal)
     # A location also has the keys of dicts, which are a part of the value.
-    classes = map(class_of, records_in(annotation))
+    classes = map(class_of, field_classes_in(annotation))
     names = {name for cls in classes for name in declared_fields(cls)}
     path = ".".join(str(step) for step in misfits[0]["loc"] if step in names)
     what = f"the field {path}" if path else "it"

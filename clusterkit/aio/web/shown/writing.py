@@ -17,10 +17,10 @@ from clusterkit.aio.web.shown.guards import Guards, replaced
 from clusterkit.aio.web.shown.kinds import (
     COLLECTIONS,
     class_of,
+    field_classes_in,
+    has_fields,
     has_no_fields,
     is_plain,
-    is_record,
-    records_in,
 )
 from clusterkit.aio.web.shown.preparation import Preparation
 from clusterkit.aio.web.shown.refusals import Unshowable, noted, reason_for
@@ -45,7 +45,7 @@ def shown_whole(value: Any, annotation: Any) -> Any:
     """
     data = shown(value, annotation)
     cls: type = type(value)
-    if type(data) is not dict or not is_record(cls):
+    if type(data) is not dict or not has_fields(cls):
         return data
     if cls in _writer_for(annotation).classes:
         return data
@@ -94,9 +94,9 @@ class Writer:
         self.classes = [class_of(member) for member in members_of(annotation)]
 
     @cached_property
-    def records(self) -> list[Any]:
+    def field_classes(self) -> list[Any]:
         """The types with fields that the annotation names, at any depth."""
-        return records_in(self._annotation)
+        return field_classes_in(self._annotation)
 
     @cached_property
     def _adapter(self) -> TypeAdapter[Any]:
@@ -132,9 +132,9 @@ class Writer:
         # A model that is validated again has its fields under their names, not their aliases.
         return validate([value], from_attributes=True, by_name=True)[0]
 
-    def field_of(self, record: Any, name: str) -> Any:
-        """Return a dict with one field of a record, behind its mask; empty if it is excluded."""
-        return self._dump(record, include={0: {name}}, by_alias=False)
+    def field_of(self, instance: Any, name: str) -> Any:
+        """Return a dict with one field of an instance, behind its mask; empty if it is excluded."""
+        return self._dump(instance, include={0: {name}}, by_alias=False)
 
     def _dump(self, value: Any, **options: Any) -> Any:
         dump, refusals = self._adapter.dump_python, list[Unshowable]()
@@ -177,7 +177,7 @@ def _items_by_own_class(items: list[Any]) -> Any:
     if LEAVES.issuperset(classes):
         return items
     cls = classes.pop()
-    if not classes and is_record(cls) and declared_fields(cls):
+    if not classes and has_fields(cls) and declared_fields(cls):
         return shown(items, GenericAlias(list, cls))  # one call of pydantic for all
     return [_by_own_class(item) for item in items]
 
@@ -191,7 +191,7 @@ def _with_valid_fields(value: Any) -> Any:
         return {key: _with_valid_fields(item) for key, item in value.items()}
     if is_named_tuple(cls):
         return cls._make(map(_with_valid_fields, value))
-    if not is_record(cls):
+    if not has_fields(cls):
         return value
     fields = {}
     for name, hint in field_types(cls).items():

@@ -28,7 +28,9 @@ def release(**fields):
 
 
 def row_of_first_release(**content):
-    return msgpack.packb(msgpack.ExtType(ext.RECORD, msgpack.packb(["Thing", content])))
+    return msgpack.packb(
+        msgpack.ExtType(ext.INSTANCE, msgpack.packb(["Thing", content]))
+    )
 
 
 @pytest.mark.parametrize(

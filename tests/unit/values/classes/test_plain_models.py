@@ -28,7 +28,7 @@ from pydantic import (
 from typing_extensions import TypedDict
 
 from clusterkit.values.classes import field_codec
-from clusterkit.values.classes.class_codecs import FINGERPRINT, Findings
+from clusterkit.values.classes.class_codecs import FINGERPRINT, StoredContext
 from clusterkit.values.classes.model_codec import is_plain_model
 from clusterkit.values.classes.register import register
 from clusterkit.values.packed import compiled_instances, extensions as ext
@@ -178,7 +178,7 @@ def variants(data):
         content | {FINGERPRINT: b"else"},
         list(content),
     ):
-        yield msgpack.packb(msgpack.ExtType(ext.RECORD, msgpack.packb([name, other])))
+        yield msgpack.packb(msgpack.ExtType(ext.INSTANCE, msgpack.packb([name, other])))
 
 
 def assert_same(ways, instance):
@@ -188,9 +188,9 @@ def assert_same(ways, instance):
     for data in variants(stored(instance)):
         seen = []
         for way in ways:
-            findings = Findings()
-            value = decode_stored(way, data, findings)
-            seen.append((described(value), findings.unchecked))
+            context = StoredContext()
+            value = decode_stored(way, data, context)
+            seen.append((described(value), context.unchecked))
         assert seen[0] == seen[1] == seen[2]
 
 

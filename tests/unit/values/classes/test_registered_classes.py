@@ -131,7 +131,7 @@ def test_fields_that_are_no_arguments_are_sent_so_that_a_receiver_can_ignore_the
 
 def test_an_instance_with_only_its_arguments_gets_its_other_fields_from_the_constructor():
     register(Job)
-    record = msgpack.ExtType(ext.RECORD, msgpack.packb(["Job", {"id": 1}]))
+    record = msgpack.ExtType(ext.INSTANCE, msgpack.packb(["Job", {"id": 1}]))
     assert decode(msgpack.packb([m.REPLY, 1, record])) == Job(1)
 
 
@@ -338,7 +338,7 @@ def test_a_name_given_with_a_dataclass_is_read_and_the_class_name_is_sent():
     # The first release ignored the name; its nodes know the class's.
     register(Job, name="job/2")
     assert registration._names[Job].name == "Job"
-    record = msgpack.ExtType(ext.RECORD, msgpack.packb(["job/2", {"id": 1}]))
+    record = msgpack.ExtType(ext.INSTANCE, msgpack.packb(["job/2", {"id": 1}]))
     assert decode(msgpack.packb([m.REPLY, 1, record])) == Job(1)
 
 

@@ -20,7 +20,7 @@ from clusterkit import register
 from clusterkit.errors import EncodeError, MessageTooLarge, Rejected
 from clusterkit.runtime.faults import fault_forms
 from clusterkit.values.classes import registration
-from clusterkit.values.classes.class_codecs import Findings
+from clusterkit.values.classes.class_codecs import StoredContext
 from clusterkit.values.packed import arrays
 from clusterkit.values.validation import MAX_DEPTH, Undecodable
 from clusterkit.wire import messages as m
@@ -162,8 +162,8 @@ def test_long_arrays_arrive_among_other_values():
     data = Codec(2**20).encode([m.CAST, "a", "put", args, {"by": LONG}])
     (record,) = Codec(2**20).decode(b"\x91" + data)
     np.testing.assert_equal(record[m.ARGS :], [args, {"by": LONG}])
-    findings = Findings(takes_subclasses=True)
-    data = encode_stored(Codec(2**20), OrderedDict(a=LONG), findings)
+    context = StoredContext(takes_subclasses=True)
+    data = encode_stored(Codec(2**20), OrderedDict(a=LONG), context)
     assert_same(loaded(data)["a"], LONG)
 
 
@@ -224,9 +224,9 @@ def test_numpy_beside_the_fields_stays_behind_like_any_unknown_value(own_names, 
     def forms(cache):
         model, private = Model(LONG), Private()
         model.cache = private._cache = cache
-        sent, findings = [model, private], Findings()
-        data = encode_stored(Codec(2**20), sent, findings)
-        return encode(sent), data, findings.left_out
+        sent, context = [model, private], StoredContext()
+        data = encode_stored(Codec(2**20), sent, context)
+        return encode(sent), data, context.left_out
 
     for cache in (value, {"a": [value]}, (value,), Model(value)):
         assert forms(cache) == forms(object())

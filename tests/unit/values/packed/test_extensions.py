@@ -84,7 +84,7 @@ def test_codes_match_the_protocol_page():
         "Decimal": 8,
         "NodeInfo": 9,
     }
-    assert (ext.REF, ext.RECORD) == (10, 11)
+    assert (ext.REF, ext.INSTANCE) == (10, 11)
 
 
 def test_an_aware_datetime_keeps_its_offset():

@@ -9,7 +9,7 @@ import pytest
 from clusterkit import Config, GenServer, call, cast
 from clusterkit.errors import MessageTooLarge
 from clusterkit.testing import aio, simulate, simulated
-from clusterkit.values.classes.class_codecs import Findings
+from clusterkit.values.classes.class_codecs import StoredContext
 from clusterkit.values.classes.register import register
 from clusterkit.values.packed import extensions as ext, keyless
 from clusterkit.values.validation import Undecodable
@@ -92,7 +92,7 @@ def test_only_what_is_encoded_for_a_link_has_rows(codec):
     assert has_rows(encoded.record(m.CAST, "carts"))
     assert not has_rows(codec.encode([m.REPLY, 1, CART]))
     assert not has_rows(encode_value(codec, CART))
-    assert not has_rows(encode_stored(codec, CART, Findings()))
+    assert not has_rows(encode_stored(codec, CART, StoredContext()))
     assert not has_rows(for_link(codec, (CART,)))
 
 

@@ -1,4 +1,4 @@
-"""Finds the instances of a record's class that are constants of the program's modules.
+"""Finds the instances of a dataclass or model that are constants of the program's modules.
 
 The search of `entities/constants.py` runs for each kind, so a real node cuts it short, and it
 starts from the entity's class. But `plan is FREE` must not depend on the size of the program, or on
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.constants import LIBRARIES
 from clusterkit.sagas.steps.copier import within
-from clusterkit.values.mutable import record_fields
+from clusterkit.values.mutable import instance_fields
 
 if TYPE_CHECKING:
     from clusterkit.entities.activation import Activation
@@ -32,7 +32,7 @@ _HOLDERS: Final = (
 )
 
 
-class _ConstantRecords:
+class _ConstantInstances:
     """What the modules hold of one class: in globals, containers, classes and their instances."""
 
     def __init__(self, cls: type, entity_module: str) -> None:
@@ -97,21 +97,21 @@ class _ConstantRecords:
         return isinstance(file, str) and not file.startswith(LIBRARIES)
 
 
-_of_class: Final = lru_cache(256)(_ConstantRecords)
+_of_class: Final = lru_cache(256)(_ConstantInstances)
 
 
-def without_constants(activation: Activation, records: list[Any]) -> list[Any]:
-    """Return those of some records of one class that are no constants."""
-    cls: Any = type(records[0])
+def without_constants(activation: Activation, instances: list[Any]) -> list[Any]:
+    """Return those of some instances of one class that are no constants."""
+    cls: Any = type(instances[0])
     of_modules = _of_class(cls, activation.kind.cls.__module__).current()
     of_kind = activation.constants  # with what a factory gives to the entity
     others = []
-    for record in records:
-        if (key := id(record)) in of_modules or key in of_kind.places:
+    for instance in instances:
+        if (key := id(instance)) in of_modules or key in of_kind.places:
             # An update may put it into the state, which must not share its parts.
-            of_kind.add(record, within(record, record_fields))
+            of_kind.add(instance, within(instance, instance_fields))
         else:
-            others.append(record)
+            others.append(instance)
     return others
 
 

@@ -1,7 +1,8 @@
-"""`RecordLayout`: says which classes are *records* for a step, and handles many instances at once.
+"""`InstanceLayout`: says which objects count as *instances* for a step, and handles many at once.
 
-A record is a dataclass, model or attrs class that can be sent. One that can only be stored counts
-too, unless it compares by identity, or is mutable and has a hash: that may be a service.
+An instance counts if its dataclass, model or attrs class can be sent. A class that can only be
+stored counts too, unless it compares by identity, or is mutable and has a hash: that may be a
+service.
 
 A model's private attributes are not stored, and may hold a cache or a client. So a copy shares them
 with its original.
@@ -22,11 +23,16 @@ from typing import Any, Final, TypeAlias
 from clusterkit.annotations.fields import is_model
 from clusterkit.errors import ConfigError
 from clusterkit.values.classes.registration import sent_fields
-from clusterkit.values.mutable import IMMUTABLE, has_identity, is_mutable, record_fields
+from clusterkit.values.mutable import (
+    IMMUTABLE,
+    has_identity,
+    instance_fields,
+    is_mutable,
+)
 from clusterkit.values.rows.result import codec_of_type
 
 Columns: TypeAlias = dict[str, list[Any]]
-"""For the name of each attribute, its value in each of some records."""
+"""For the name of each attribute, its value in each of some instances."""
 
 _UNSET: Final = object()
 """Stands for the value of an empty slot."""
@@ -37,14 +43,14 @@ _PRIVATE: Final = "__pydantic_private__"
 _dict_of: Final = attrgetter("__dict__")
 
 
-class RecordLayout:
+class InstanceLayout:
     """Where the instances of one class keep their contents.
 
     Attributes:
         cls: The class.
         is_frozen: Whether the class refuses assignments.
         keeps_constants: Whether a constant of the class is passed as itself.
-        is_data: Whether the class is a record even if it cannot be sent.
+        is_data: Whether the class counts even if it cannot be sent.
         slots: The names of the slots with contents, each with the function that sets it.
     """
 
@@ -60,7 +66,7 @@ class RecordLayout:
             if type(member) is MemberDescriptorType
             and getattr(cls, name, None) is member
         }
-        names = record_fields(cls)
+        names = instance_fields(cls)
         if is_model(cls):
             names = (_EXTRA,) if cls.model_config.get("extra") == "allow" else ()
         self.slots = {name: setters[name] for name in names if name in setters}
@@ -77,36 +83,36 @@ class RecordLayout:
                 setters["__dict__"] = set_dict
 
     def shallow_copies(
-        self, records: list[Any]
+        self, instances: list[Any]
     ) -> tuple[list[Any], list[dict[str, Any]]]:
-        """Return a copy of each record, whose `slots` may still be empty, and their `dicts`.
+        """Return a copy of each instance, whose `slots` may still be empty, and their `dicts`.
 
         For most classes this takes a fraction of the time of `copy`.
         """
         if not self._is_plain:
-            copies = [*map(copy, records)]
+            copies = [*map(copy, instances)]
             return copies, self.dicts(copies)
         setters = self._setters
-        copies = [*starmap(object.__new__, repeat((self.cls,), len(records)))]
-        if dicts := [*map(dict.copy, self.dicts(records))]:
+        copies = [*starmap(object.__new__, repeat((self.cls,), len(instances)))]
+        if dicts := [*map(dict.copy, self.dicts(instances))]:
             deque(starmap(setters["__dict__"], zip(copies, dicts, strict=True)), 0)
         if _GIVEN in setters:
             set_given, set_extra = setters[_GIVEN], setters[_EXTRA]
             set_private = setters[_PRIVATE]
-            for new, model in zip(copies, records, strict=True):
+            for new, model in zip(copies, instances, strict=True):
                 set_given(new, model.__pydantic_fields_set__.copy())
                 set_extra(new, model.__pydantic_extra__)
                 set_private(new, model.__pydantic_private__)
         return copies, dicts
 
-    def dicts(self, records: list[Any]) -> list[dict[str, Any]]:
-        """Return the `__dict__` of each record; none if the class has only slots."""
-        return [*map(_dict_of, records)] if "__dict__" in self._setters else []
+    def dicts(self, instances: list[Any]) -> list[dict[str, Any]]:
+        """Return the `__dict__` of each instance; none if the class has only slots."""
+        return [*map(_dict_of, instances)] if "__dict__" in self._setters else []
 
     def columns(self, dicts: list[dict[str, Any]]) -> Columns:
         """Return the values of each attribute, with None where a `__dict__` lacks it.
 
-        The scalars of a single record are left out.
+        The scalars of a single instance are left out.
         """
         columns = {}
         if len(dicts) == 1:  # the usual step
@@ -118,16 +124,16 @@ class RecordLayout:
                 columns[name] = [*map(dict.get, dicts, repeat(name))]
         return columns
 
-    def slot_column(self, records: list[Any], slot: str) -> list[Any]:
+    def slot_column(self, instances: list[Any], slot: str) -> list[Any]:
         """Return the values of one slot."""
-        return [getattr(record, slot, _UNSET) for record in records]
+        return [getattr(instance, slot, _UNSET) for instance in instances]
 
-    def set_slot(self, records: list[Any], slot: str, values: list[Any]) -> None:
-        """Give each record the next value, also if its class is frozen or validates."""
+    def set_slot(self, instances: list[Any], slot: str, values: list[Any]) -> None:
+        """Give each instance the next value, also if its class is frozen or validates."""
         set_value = self.slots[slot]
-        for record, value in zip(records, values, strict=True):
+        for instance, value in zip(instances, values, strict=True):
             if value is not _UNSET:
-                set_value(record, value)
+                set_value(instance, value)
 
     def is_field(self, name: str) -> bool:
         """Return whether an attribute is compared or sent. Any other may be a cache."""
@@ -138,24 +144,28 @@ class RecordLayout:
         return hasattr(getattr(self.cls, name, None), "func")
 
 
-def layout_of(cls: Any) -> RecordLayout | None:
-    """Return the layout of a record's class; None for any other class."""
+def layout_of(cls: Any) -> InstanceLayout | None:
+    """Return the layout of a class whose instances count; None for any other."""
     layout = _layout_of(cls)
     # A class may become sendable later, so that answer is not cached.
     return layout if layout and (layout.is_data or sent_fields(cls)) else None
 
 
 @lru_cache(1024)
-def _layout_of(cls: Any) -> RecordLayout | None:
+def _layout_of(cls: Any) -> InstanceLayout | None:
     is_mapped = hasattr(cls, "__mapper__")  # by SQLAlchemy
-    if is_mapped or issubclass(cls, Enum) or not (is_model(cls) or record_fields(cls)):
+    if (
+        is_mapped
+        or issubclass(cls, Enum)
+        or not (is_model(cls) or instance_fields(cls))
+    ):
         return None
-    return RecordLayout(cls)
+    return InstanceLayout(cls)
 
 
 def _compared_fields(cls: Any) -> set[str]:
     if is_model(cls):
-        return {*record_fields(cls), _EXTRA}
+        return {*instance_fields(cls), _EXTRA}
     if dataclasses.is_dataclass(cls):
         return {field.name for field in dataclasses.fields(cls) if field.compare}
     return {field.name for field in cls.__attrs_attrs__ if field.eq}
