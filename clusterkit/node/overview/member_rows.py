@@ -86,7 +86,7 @@ def _reason(row: dict[str, Any]) -> str:
             row["through"],
         )
     else:
-        what = "stopped" if row["what"] == "left" else row["what"]
+        what = "began to stop" if row["what"] == "left" else row["what"]
         text, how, names = (
             f"{what}, reported by {row['told_by']}",
             "suspected by",

@@ -27,7 +27,7 @@ class ShutdownAccount(NamedTuple):
     Attributes:
         lost: Casts that it has dropped since the shutdown began, or is about to cut.
         unsent: Casts that it still holds for peers that are away.
-        milliseconds: How long it may still work; None if it waits for a job's thread.
+        milliseconds: How long it may still work; None if a thread may outlast it.
     """
 
     lost: int
@@ -79,7 +79,8 @@ class Departures:
     def recent(self) -> list[PeerShutdown]:
         """Return the shutdowns that are remembered, the latest first."""
         oldest = self._runtime.now() - KEPT_FOR
-        return [d for d in reversed(self._kept.values()) if d.heard_at > oldest]
+        kept = reversed(self._kept.values())
+        return [d for d in kept if d.heard_at > oldest or self.is_connected(d)]
 
     def is_connected(self, departure: PeerShutdown) -> bool:
         """Return whether the run that shuts down still has its link to this node."""

@@ -190,10 +190,22 @@ def test_the_notice_outlasts_a_restart_but_not_the_hour(monkeypatch):
     simulate(main)
 
 
+def test_a_shutdown_that_outlasts_the_hour_is_still_ending(monkeypatch):
+    monkeypatch.setattr("clusterkit.runtime.shutdown.departures.KEPT_FOR", 5)
+
+    async def main(sim):
+        foo, _, baz = await ring(sim, on_exit="stay")
+        await load(baz)
+        baz.drain()
+        assert notices(await follow(overview_of(foo), baz))
+
+    simulate(main)
+
+
 @pytest.mark.parametrize(
     ("account", "text"),
     [
-        ((1, 0, None), "may still wait for a job's thread, and lost 1 cast"),
+        ((1, 0, None), "may still work in a thread, and lost 1 cast"),
         ((-1, 0, 0), "has stopped; its release does not report lost casts"),
         (("1", [], 0), "has stopped; its release does not report lost casts"),
     ],
