@@ -8,7 +8,7 @@ confirms that no other node has changed the row.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
     from clusterkit.durable.activation import DurableActivation
     from clusterkit.durable.turn import RowSource, Turn
+    from clusterkit.runtime.local_peer import Origin
     from clusterkit.store.engine import Row
     from clusterkit.store.limits.pauses import PauseChange
     from clusterkit.store.state.statements import CommitStatement
@@ -235,8 +236,9 @@ class OutputGate:
         """Send the answer of a turn."""
         if turn.answer is not None and turn.record is not None:
             calls = self.activation.runtime.inbound_calls
-            calls.send_encoded(turn.origin, turn.record, turn.answer)
-            calls.batch.send_soon(turn.origin)
+            origin: Origin = turn.origin  # type: ignore[assignment]  # it is a call
+            calls.send_encoded(origin, turn.record, turn.answer)
+            calls.batch.send_soon(origin)
 
     def fail(self, error: StoreError) -> None:
         """Fail the turns in flight and all later ones, and end the entity.
@@ -293,8 +295,9 @@ class OutputGate:
         activation, runtime = self.activation, self.activation.runtime
         turn.tell_observers(error)
         if turn.is_call and turn.record is not None:
-            runtime.inbound_calls.fail(turn.origin, turn.record, error)
-            turn.origin.wake()
+            origin = typed("Origin", turn.origin)
+            runtime.inbound_calls.fail(origin, turn.record, error)
+            origin.wake()
         elif turn.is_cast:
             activation.dropped += 1
             runtime.drop_counts.drop("actor_ended", actor=activation.name)

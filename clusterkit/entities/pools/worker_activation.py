@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.kind import HostedKind
     from clusterkit.entities.pools.pool import PoolActivation
     from clusterkit.errors import CallError
+    from clusterkit.runtime.local_peer import Origin
     from clusterkit.runtime.middleware.hooks import Around
 
 LONGEST_PAUSE: Final = 10.0
@@ -109,7 +110,7 @@ class WorkerActivation(PinnedActivation):
         self,
         handler: Handler | None,
         record: list[Any],
-        origin: Any,
+        origin: Origin,
         value: Any,
         error: BaseException | None = None,
         around: Around | None = None,

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.actors.server import GenServer
+    from clusterkit.runtime.local_peer import Origin
     from clusterkit.runtime.middleware.hooks import Hook
     from clusterkit.runtime.middleware.sampler import Passes
     from clusterkit.runtime.runtime import Runtime
@@ -136,7 +137,7 @@ class MiddlewareChain:
         """Return the outgoing sides for a message."""
         return Around(self.outgoing, message, self._throttle)
 
-    def around_handler(self, actor: Actor, record: list[Any], origin: Any) -> Around:
+    def around_handler(self, actor: Actor, record: list[Any], origin: Origin) -> Around:
         """Return the incoming sides for a message."""
         runtime, server, metadata = self._runtime, actor.server, metadata_of(record)
         message = Message(
@@ -155,7 +156,9 @@ class MiddlewareChain:
         )
         return self.around_incoming(message)
 
-    def around_watch(self, cls: type[GenServer], watch: Watch, origin: Any) -> Around:
+    def around_watch(
+        self, cls: type[GenServer], watch: Watch, origin: Origin
+    ) -> Around:
         """Return the incoming sides for the watch of a feed, whose actor need not run."""
         message = Message(
             "watch",
@@ -183,13 +186,13 @@ class MiddlewareChain:
             hooks = _hooks(self._of_actor[message.actor], "incoming") + hooks
         return Around(hooks, message, self._throttle)
 
-    def role_of(self, origin: Any) -> Any:
+    def role_of(self, origin: Origin) -> Any:
         """Return whether a sender is a `member`, a `client` or a `tool`."""
         is_tool = origin.role == "client" and _TOOL.fullmatch(origin.name)
         return "tool" if is_tool or origin is self._runtime.tools else origin.role
 
     def show_failure(
-        self, actor: Actor, record: list[Any], origin: Any, error: BaseException
+        self, actor: Actor, record: list[Any], origin: Origin, error: BaseException
     ) -> None:
         """Show a message that has passed unseen, now that it has failed."""
         if self.passes_for(actor) is None:

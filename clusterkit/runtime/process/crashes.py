@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import (
     TYPE_CHECKING,
     Any,
+    cast as typed,
 )
 
 from clusterkit.actors.secrecy import as_logged
@@ -31,11 +32,12 @@ from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from clusterkit.events import DropReason
+    from clusterkit.runtime.local_peer import Origin
     from clusterkit.runtime.process.loop import Loop
 
 
 def survives(
-    loop: Loop, error: BaseException, record: list[Any], _origin: Any, /
+    loop: Loop, error: BaseException, record: list[Any], _origin: Origin | None, /
 ) -> bool:
     """Return whether the actor survives a handler's error; if so, report it."""
     if isinstance(error, StartRefused) and record[m.KIND] not in m.ASKS:
@@ -63,7 +65,10 @@ def _drops_info(loop: Loop, error: BaseException, record: list[Any]) -> bool:
 
 
 def report_crash(
-    loop: Loop, error: BaseException, record: list[Any] | None, origin: Any = None
+    loop: Loop,
+    error: BaseException,
+    record: list[Any] | None,
+    origin: Origin | None = None,
 ) -> str:
     """Log a crash and answer the caller with it; return the name of the exception.
 
@@ -86,7 +91,8 @@ def report_crash(
         loop.end_run(record)  # before the caller learns of the crash and sends more
     if record is not None and record[m.KIND] in m.ASKS:
         fault = past_limit(RemoteFault(type(error).__name__, text), limit_of(error))
-        loop.answer_crash(record, origin, judged(fault, error, type(loop.server)))
+        fault = judged(fault, error, type(loop.server))
+        loop.answer_crash(record, typed("Origin", origin), fault)
     return type(error).__name__
 
 

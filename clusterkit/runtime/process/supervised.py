@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from math import inf
 from traceback import walk_tb
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast as typed
 
 import trio
 
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.ref import ActorRef
     from clusterkit.actors.server import GenServer
     from clusterkit.errors import ChildGaveUp
+    from clusterkit.runtime.local_peer import Origin
     from clusterkit.runtime.process.lifecycle import StopRequest
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
@@ -130,7 +131,9 @@ class SupervisedProcess(NamedProcess):
             name, server, args, kwargs, siblings=self.children
         )
 
-    def survives(self, error: BaseException, record: list[Any], origin: Any) -> bool:
+    def survives(
+        self, error: BaseException, record: list[Any], origin: Origin | None
+    ) -> bool:
         """Fail only the message whose `start_child` has failed; the children go on."""
         if super().survives(error, record, origin):
             return True
@@ -140,6 +143,7 @@ class SupervisedProcess(NamedProcess):
         handler = handler_of(record)
         raised = as_logged(error, type(self.server), handler)
         if is_call:
+            origin = typed("Origin", origin)
             fault = RemoteFault(type(error).__name__, text_of(raised))
             self.runtime.inbound_calls.fail(origin, record, fault)
             origin.flush()

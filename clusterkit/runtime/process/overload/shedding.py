@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from clusterkit.runtime.faults import NotRun
 from clusterkit.runtime.local_peer import LocalPeer
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sized
 
     from clusterkit.actors.handlers import Handler
+    from clusterkit.runtime.local_peer import Origin
     from clusterkit.runtime.process.loop import Loop
     from clusterkit.wire.messages import Record
 
@@ -60,7 +61,7 @@ def is_given_up(record: Record) -> bool:
 
 
 def stated(
-    loop: Loop, record: Record, origin: Any, deadline: float
+    loop: Loop, record: Record, origin: Origin, deadline: float
 ) -> tuple[float, float]:
     """Return the deadline and the timeout that a call has; `inf` if it is never refused."""
     event = record[EVENT]
@@ -89,13 +90,13 @@ def _handler_of(loop: Loop, record: Record) -> Handler | None:
     return loop.declared_handlers.get(event)
 
 
-def _group(loop: Loop, record: Record, origin: Any, timeout: float) -> object:
+def _group(loop: Loop, record: Record, origin: Origin, timeout: float) -> object:
     """Return the key of the group of calls that share one `Patience`."""
     return origin.name, _handler_of(loop, record), f"{timeout:.2g}"
 
 
 def timing(
-    loop: Loop, record: Record, origin: Any, deadline: float
+    loop: Loop, record: Record, origin: Origin, deadline: float
 ) -> tuple[float, float]:
     """Return the deadline and the timeout of an open call; `inf` if it is never refused.
 
@@ -111,7 +112,7 @@ def timing(
     return due, timeout
 
 
-def waited(loop: Loop, record: Record, origin: Any, deadline: float) -> float:
+def waited(loop: Loop, record: Record, origin: Origin, deadline: float) -> float:
     """Learn from a call that has expired or was given up; return how long it has waited."""
     due, timeout = stated(loop, record, origin, deadline)
     if due == inf or not is_given_up(record):
@@ -126,7 +127,7 @@ def waited(loop: Loop, record: Record, origin: Any, deadline: float) -> float:
     return seconds
 
 
-def refuse(loop: Loop, record: Record, origin: Any, deadline: float) -> None:
+def refuse(loop: Loop, record: Record, origin: Origin, deadline: float) -> None:
     """Answer a call that has not run, and never will.
 
     If its caller is expected to give up by itself, the answer waits for that. This shows
@@ -143,7 +144,7 @@ def refuse(loop: Loop, record: Record, origin: Any, deadline: float) -> None:
         answer()
 
 
-def _answer(loop: Loop, record: Record, origin: Any, deadline: float) -> None:
+def _answer(loop: Loop, record: Record, origin: Origin, deadline: float) -> None:
     if abandoned(record, origin):
         waited(loop, record, origin, deadline)
         return
@@ -180,7 +181,7 @@ class Overload:
         self.until = max(self.until, now + seconds)
 
     def refuses(
-        self, loop: Loop, record: Record, origin: Any, deadline: float, delay: float
+        self, loop: Loop, record: Record, origin: Origin, deadline: float, delay: float
     ) -> bool:
         """Refuse a call that would be late while others wait; return True if refused."""
         due, timeout = timing(loop, record, origin, deadline)
@@ -197,7 +198,12 @@ class Overload:
         return is_late
 
     def measure(
-        self, loop: Loop, record: Record, origin: Any, deadline: float, age: float = 0.0
+        self,
+        loop: Loop,
+        record: Record,
+        origin: Origin,
+        deadline: float,
+        age: float = 0.0,
     ) -> Callable[[], None]:
         """Return the function that has to be called when the turn of a call has ended."""
         due, timeout = stated(loop, record, origin, deadline)
@@ -230,7 +236,7 @@ class CallQueue(Protocol):
 
 
 def note_miss(
-    queue: CallQueue, loop: Loop, record: Record, origin: Any, deadline: float
+    queue: CallQueue, loop: Loop, record: Record, origin: Origin, deadline: float
 ) -> None:
     """Begin to time handlers, since a call has expired or was given up while others wait."""
     if queue.queue and (seconds := waited(loop, record, origin, deadline)) > 0:
@@ -242,7 +248,7 @@ def sheds(
     queue: CallQueue,
     loop: Loop,
     record: Record,
-    origin: Any,
+    origin: Origin,
     deadline: float,
     delay: float = 0.0,
 ) -> bool:
