@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from django import forms
 from django.contrib.admin.helpers import ActionForm
 from django.contrib.admin.models import CHANGE, LogEntry
-from django.db import transaction
+from django.db import router, transaction
 from django.db.models import Max
 from django.utils import timezone
 
@@ -28,6 +28,7 @@ _BATCH: Final = 500
 
 _NOTE: Final = "Retried."
 _REPEATED: Final = "Tasks already retried since you loaded the page"
+_SUCCEEDED: Final = "Tasks not retried because they have succeeded"
 
 
 def _latest_entry() -> int:
@@ -46,29 +47,37 @@ def retry_and_note(
     request: HttpRequest, selected: TaskRecordQuerySet
 ) -> tuple[int, Counter[str]]:
     """Retry tasks, and note who did it. Return their number, and the others' numbers by reason."""
-    alias, retried, refusals = database().alias, 0, Counter[str]()
+    alias, retried = database().alias, 0
     user: Any = request.user
     # Simultaneous retries lock in the same order, so they cannot deadlock.
-    selected = selected.using(alias).order_by("enqueued_at", "id")
-    selected = selected.only("path", "status", "run_after", "failures", "due", "claim")
-    ids = list(selected.values_list("id", flat=True))
+    order = "enqueued_at", "id"
+    selected = selected.using(alias).order_by(*order)
+    # Most records of a large selection have succeeded, and need no lock.
+    refusals = Counter({_SUCCEEDED: selected.filter(status="SUCCESSFUL").count()})
+    ids = list(selected.exclude(status="SUCCESSFUL").values_list("id", flat=True))
+    records = TaskRecord.objects.using(alias).order_by(*order)
+    records = records.only("path", "status", "run_after", "failures", "due", "claim")
     for start in range(0, len(ids), _BATCH):
-        batch = selected.filter(id__in=ids[start : start + _BATCH])
+        batch = records.filter(id__in=ids[start : start + _BATCH])
         with transaction.atomic(alias):
             # Without the lock, the history could name a task that a worker starts meanwhile.
             locked = list(batch.select_for_update())
             repeated, now = _retried_since_page(request, locked), queue_time()
             taken = []
             for record in locked:
-                if str(record.id) in repeated:
-                    refusals[_REPEATED] += 1
-                elif reason := _refusal(record, now):
-                    refusals[f"Tasks not retried because {reason}"] += 1
+                is_repeated = str(record.id) in repeated
+                if reason := _REPEATED if is_repeated else _refusal(record, now):
+                    refusals[reason] += 1
                 else:
                     taken.append(record)
-            retried += TaskRecord.objects.filter(id__in=[r.id for r in taken]).retry()
+            chosen = TaskRecord.objects.using(alias).filter(
+                id__in=[r.id for r in taken]
+            )
+            # `retry()` lets a pause run out, but an operator wants the attempt now.
+            chosen.filter(status="READY", due__gt=now).update(due=now)
+            retried += chosen.retry()
             LogEntry.objects.log_actions(user.pk, taken, CHANGE, _NOTE)
-    return retried, refusals
+    return retried, +refusals
 
 
 def _retried_since_page(request: HttpRequest, records: list[TaskRecord]) -> set[Any]:
@@ -76,7 +85,8 @@ def _retried_since_page(request: HttpRequest, records: list[TaskRecord]) -> set[
     latest = request.POST.get("latest_entry", "")
     if not latest.isdecimal():
         return set()
-    entries = LogEntry.objects.filter(
+    # A replica may not have the first click's entries yet.
+    entries = LogEntry.objects.using(router.db_for_write(LogEntry)).filter(
         id__gt=latest, change_message=_NOTE, object_id__in=[str(r.id) for r in records]
     )
     return set(entries.values_list("object_id", flat=True))
@@ -85,13 +95,13 @@ def _retried_since_page(request: HttpRequest, records: list[TaskRecord]) -> set[
 def _refusal(record: TaskRecord, now: int) -> str | None:
     """Return why a retry would not help a task, or None. `now` is the queue's time."""
     if record.status == "SUCCESSFUL":
-        return "they have succeeded"
+        return _SUCCEEDED
     if record.status == "RUNNING" or (record.status == "READY" and record.claim):
-        return "they are running"
+        return "Tasks not retried because they are running"
     if record.status == "FAILED" or record.due is None:
         return None
     if record.run_after and record.run_after > timezone.now():
-        return "they wait for their time in Run after"
+        return "Tasks not retried because they wait for their time in Run after"
     if record.due <= now and not record.failures:
-        return "they are due already, and wait for a worker"
+        return "Tasks not retried because they are due already, and wait for a worker"
     return None

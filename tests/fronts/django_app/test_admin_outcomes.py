@@ -86,7 +86,7 @@ def test_an_operator_reads_a_waiting_record_and_retries_it_in_a_browser(
             )
         page.get_by_role("button", name="Retry").dblclick()
         expect(page.locator(".messagelist")).to_contain_text(
-            re.compile("(queued again|already retried.*): 1"), timeout=60_000
+            re.compile("(queued again|already retried.*|succeeded): 1"), timeout=60_000
         )
         assert key in page.url
         until(project.records.filter(id=key, status="SUCCESSFUL").exists)
@@ -106,14 +106,51 @@ def test_a_retry_ends_each_kind_of_pause_and_moves_no_task_back(project):
     ]
     first = add_record(project, status="READY", due=7, problem="OSError", failures=1)
     planned = add_record(project, run_after=later, **waiting)
-    assert retry(client_of(project, "ann"), *pausing, first) == [
-        "Tasks queued again: 4."
-    ]
+    cancelled = add_record(project, run_after=later)
+    messages = retry(client_of(project, "ann"), *pausing, first, planned, cancelled)
+    assert messages[0] == "Tasks queued again: 5."
     for key in pausing:
         assert 7 < project.records.get(id=key).due <= (time() + 1) * 1e6
-    assert project.records.retry() == 5
     assert project.records.get(id=first).due == 7
-    assert project.records.get(id=planned).due == due(later)
+    for key in planned, cancelled:
+        assert project.records.get(id=key).due == due(later)
+
+
+def test_a_program_that_retries_all_failures_lets_their_pauses_run_out(project):
+    later = due(datetime.now(UTC) + HOUR)
+    key = add_record(project, status="READY", due=later, problem="RetryAfter: 3600")
+    add_record(project, problem="OSError: no route")
+    assert project.records.filter(problem__isnull=False).retry() == 2
+    assert project.records.get(id=key).due == later
+
+
+def test_a_retry_of_a_whole_search_repeats_neither_the_search_nor_a_success(project):
+    for status in ["FAILED"] * 3 + ["SUCCESSFUL"] * 4:
+        key = add_record(project, status=status, error="OSError: no route")
+    form = {"action": "retry", "_selected_action": key, "index": 0, "select_across": 1}
+    ann, connection = client_of(project, "ann"), project.module("django.db").connection
+    capture = project.module("django.test.utils").CaptureQueriesContext
+    patch = project.module("unittest.mock").patch
+    with patch("clusterkit.django.record_retry._BATCH", 1), capture(connection) as log:
+        ann.post(f"{LIST}?q=route", form)
+    queries = [query["sql"] for query in log.captured_queries]
+    batches = [sql for sql in queries if '"claim" FROM' in sql]
+    assert ["route" in sql for sql in batches] == [False] * 3
+    assert said(ann.get(LIST)) == [
+        "Tasks queued again: 3.",
+        "Tasks not retried because they have succeeded: 4.",
+    ]
+
+
+def test_a_second_click_is_recognized_without_a_replica(project):
+    routers = ["shop.support.HistoryReplica"]
+    key, ann = add_record(project), client_of(project, "ann")
+    form = {"action": "retry", "_selected_action": key, "index": 0, "latest_entry": 0}
+    with project.module("django.test").override_settings(DATABASE_ROUTERS=routers):
+        for _ in range(2):
+            ann.post(LIST, form)
+            project.records.update(status="FAILED")
+    assert history(project) == [key]
 
 
 def test_a_retry_says_why_it_leaves_a_task(project):
@@ -244,12 +281,34 @@ def test_an_operator_deletes_1300_records_and_no_later_one_in_a_browser(project)
     assert len(history(project)) == 1300
 
 
+def ask_to_delete_all(project, client, key, most_fields):
+    form = {"action": "delete_selected", "_selected_action": key, "select_across": 1}
+    override = project.module("django.test").override_settings
+    patch = project.module("unittest.mock").patch
+    with (
+        patch("clusterkit.django.admin._MAX_DELETED", 2),
+        override(DATA_UPLOAD_MAX_NUMBER_FIELDS=most_fields),
+    ):
+        return client.post(LIST, form | {"index": 0})
+
+
+@pytest.mark.parametrize("most_fields", [6, None])
+def test_the_template_of_a_deletion_gets_the_records_if_their_ids_fit(
+    project, most_fields
+):
+    keys, ann = [add_record(project) for _ in range(3)], client_of(project, "ann")
+    question = ask_to_delete_all(project, ann, keys[0], most_fields)
+    records = question.context_data["queryset"]
+    assert (records.count(), records[0].path) == (3, "shop.jobs.echo")
+    form = question.text[question.text.index("Are you sure") :]
+    assert form.count('type="hidden"') == 6
+    assert not said(question)
+
+
 def test_a_deletion_says_if_it_takes_only_a_part(project):
     keys, ann = [add_record(project) for _ in range(3)], client_of(project, "ann")
-    form = {"action": "delete_selected", "_selected_action": keys}
-    patch = project.module("unittest.mock").patch
-    with patch("clusterkit.django.admin._MAX_DELETED", 2):
-        question = ann.post(LIST, form | {"select_across": 1, "index": 0})
+    question = ask_to_delete_all(project, ann, keys[0], 5)
+    form = {"action": "delete_selected"}
     assert "only the first 2 records" in said(question)[0]
     form |= {"_selected_action": listed(question.text), "post": "yes"}
     assert "deleted 2" in said(ann.post(LIST, form, follow=True))[0]

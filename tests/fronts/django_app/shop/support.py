@@ -23,6 +23,13 @@ class Router:
         return (db == "queue") == (app_label == "clusterkit")
 
 
+class HistoryReplica:
+    """Reads the admin's history from a database that does not exist."""
+
+    def db_for_read(self, model, **_):
+        return "replica" if model._meta.app_label == "admin" else None
+
+
 def awaited(function, *args):
     return async_to_sync(function)(*args)
 
