@@ -131,7 +131,10 @@ def test_a_retry_of_a_whole_search_repeats_neither_the_search_nor_a_success(proj
     ann, connection = client_of(project, "ann"), project.module("django.db").connection
     capture = project.module("django.test.utils").CaptureQueriesContext
     patch = project.module("unittest.mock").patch
-    with patch("clusterkit.django.record_retry._BATCH", 1), capture(connection) as log:
+    with (
+        patch("clusterkit.django.operators.record_retry._BATCH", 1),
+        capture(connection) as log,
+    ):
         ann.post(f"{LIST}?q=route", form)
     queries = [query["sql"] for query in log.captured_queries]
     batches = [sql for sql in queries if '"claim" FROM' in sql]

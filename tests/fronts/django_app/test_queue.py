@@ -145,7 +145,8 @@ def test_a_second_miss_puts_off_the_tasks_that_missed_alike(new_project, store_u
     wait_until_it_works(shop, host)
     host.terminate(), host.wait(60)
     table, attempt, options = (
-        shop.module(f"clusterkit.django.{it}") for it in ("table", "attempt", "options")
+        shop.module(f"clusterkit.django.{it}")
+        for it in ("records.table", "attempt", "options")
     )
     queue = options.read_queues()["tasks.default"].name
 
@@ -360,7 +361,7 @@ def test_a_miss_does_not_scan_the_failing_records_for_each_task(
     sql = "select pg_stat_get_xact_numscans('clusterkit_task_failing'::regclass)"
     with shop.module("django.db.transaction").atomic():
         before = shop.query(sql)
-        shop.module("clusterkit.django.table").put_off_alike(record, 1)
+        shop.module("clusterkit.django.records.table").put_off_alike(record, 1)
         assert shop.query(sql) == before
     assert shop.records.filter(misses=2).count() == 200
 

@@ -187,7 +187,7 @@ def test_a_removed_entry_loses_its_times_also_across_a_rollback(
     assert shop.query(f"{names} where kind = '_entry'") == [("news",)]
 
     shop.configure(TASKS=tasks_with(["default"]))
-    hurry = "import clusterkit.django.removed_entries as it; it.CHECK = 0.05"
+    hurry = "import clusterkit.django.schedule.removed_entries as it; it.CHECK = 0.05"
     shop.write("shop/models.py", f"{shop.read('shop/models.py')}\n{hurry}")
     host = shop.host("without")
     until(lambda: not shop.data(host, "jobs", "list", "news")["jobs"][0]["due"])

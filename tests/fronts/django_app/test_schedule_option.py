@@ -167,5 +167,5 @@ def test_without_a_schedule_a_web_process_loads_none_of_its_code(new_project):
     shop = new_project()
     shop.module("shop.jobs")
     assert shop.module("shop.support").problems() == []
-    its_code = "clusterkit.django.scheduler", "clusterkit.locks", "cronsim"
+    its_code = "clusterkit.django.schedule.scheduler", "clusterkit.locks", "cronsim"
     assert not [*filter(shop.jobs.is_loaded.call, its_code)]

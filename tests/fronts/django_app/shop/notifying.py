@@ -7,7 +7,7 @@ from django.db import connections, transaction
 from django.test import TestCase
 from django.utils import timezone
 
-from clusterkit.django import notices
+from clusterkit.django.records import notices
 from shop.jobs import echo
 
 DB = "queue"

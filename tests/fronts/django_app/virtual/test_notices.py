@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from clusterkit import Limit
-from clusterkit.django.notices import ENQUEUED
+from clusterkit.django.records.notices import ENQUEUED
 from clusterkit.sagas.limits.broker import Broker
 from tests.fronts.django_app.virtual.shops import KIND, in_shop, until
 from tests.fronts.django_app.virtual.threads import HOST

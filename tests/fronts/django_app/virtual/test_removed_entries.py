@@ -16,7 +16,7 @@ NAMES = "select key from ck_state where kind = '_entry'"
 @pytest.fixture(autouse=True)
 def _few_stops(monkeypatch):
     """Each poll and each hourly pruning costs real time."""
-    for name in "dispatcher.POLL", "claims.SWEEP", "scheduler.LOOK":
+    for name in "dispatcher.POLL", "claims.SWEEP", "schedule.scheduler.LOOK":
         monkeypatch.setattr(f"clusterkit.django.{name}", 5)
     monkeypatch.setattr("clusterkit.django.actor.read_backends", list)
 

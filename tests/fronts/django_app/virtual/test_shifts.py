@@ -8,7 +8,7 @@ import trio
 
 from clusterkit import Config, GenServer, Limit
 from clusterkit.django.database import records
-from clusterkit.django.results import task_of
+from clusterkit.django.records.results import task_of
 from tests.fronts.django_app.virtual.shops import DAY, KIND, in_shop, until
 from tests.fronts.django_app.virtual.threads import HOST
 from tests.promises import Promise

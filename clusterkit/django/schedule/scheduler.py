@@ -24,9 +24,9 @@ from django.utils import timezone
 
 from clusterkit.django.attempt import HOST_DIED
 from clusterkit.django.database import TABLE, database
-from clusterkit.django.reads import read
-from clusterkit.django.removed_entries import RemovedEntries
-from clusterkit.django.table import OF_QUEUE, due_at
+from clusterkit.django.records.reads import read
+from clusterkit.django.records.table import OF_QUEUE, due_at
+from clusterkit.django.schedule.removed_entries import RemovedEntries
 from clusterkit.store.state.batch import BatchQueue
 from clusterkit.structured_logging import log
 

@@ -11,17 +11,17 @@ from uuid import UUID
 from clusterkit.composition.table_queues.host import attach_table
 from clusterkit.django.attempt import HOST_DIED, count_tries, end_pause
 from clusterkit.django.database import database
-from clusterkit.django.orphans import read_orphans, remove_orphan
 from clusterkit.django.protocol import host_of
-from clusterkit.django.reads import count_due, queues_in_use, read
-from clusterkit.django.table import HELD, OF_QUEUE, due_at, is_locked
+from clusterkit.django.records.orphans import read_orphans, remove_orphan
+from clusterkit.django.records.reads import count_due, queues_in_use, read
+from clusterkit.django.records.table import HELD, OF_QUEUE, due_at, is_locked
 from clusterkit.django.threads import in_thread
 from clusterkit.errors import StoreDown
 from clusterkit.store.task_table import QueueBacklog, TableFilter, TableTask
 
 if TYPE_CHECKING:
     from clusterkit import ClusterNode
-    from clusterkit.django.pool import WorkerPool
+    from clusterkit.django.workers.pool import WorkerPool
     from clusterkit.store.engine import Row, Transaction
 
 _MAX_DUE: Final = 100_000

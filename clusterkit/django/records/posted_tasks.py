@@ -19,7 +19,7 @@ from django.db import transaction
 from django.db.models import BigIntegerField, Case, Q, When
 
 from clusterkit.django.database import records, retry_query
-from clusterkit.django.table import due_at
+from clusterkit.django.records.table import due_at
 from clusterkit.django.threads import in_thread
 
 if TYPE_CHECKING:

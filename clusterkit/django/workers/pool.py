@@ -31,8 +31,8 @@ from clusterkit.django.protocol import (
     SignalRequest,
     TaskAttempt,
 )
-from clusterkit.django.table import claim_next, read_claimed
-from clusterkit.django.worker_process import TIME_TO_START, WorkerProcess
+from clusterkit.django.records.table import claim_next, read_claimed
+from clusterkit.django.workers.worker_process import TIME_TO_START, WorkerProcess
 from clusterkit.structured_logging import log
 
 if TYPE_CHECKING:

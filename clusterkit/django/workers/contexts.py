@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, TypeVar, TypeVarTuple
 from django.core.cache import BaseCache, caches
 from django.urls import get_script_prefix, set_script_prefix
 
-from clusterkit.django.context_settings import ContextSettings, current_settings
 from clusterkit.django.import_probe import settings_of
+from clusterkit.django.workers.context_settings import ContextSettings, current_settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable

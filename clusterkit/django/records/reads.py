@@ -12,7 +12,7 @@ from uuid import UUID
 
 from clusterkit.django.database import ROLE_VARIABLE, TABLE, database
 from clusterkit.django.options import QueueName, kind_of
-from clusterkit.django.table import FRONT, LEVELS, WAITS
+from clusterkit.django.records.table import FRONT, LEVELS, WAITS
 from clusterkit.store.dialect import AS_ROLE
 from clusterkit.store.task_table import QueueBacklog
 

@@ -1,0 +1,1 @@
+"""What operators see and do: the data of commands and metrics, and the admin's tools."""

@@ -1,0 +1,1 @@
+"""The option `schedule`: enqueues the task of each entry at its times."""
