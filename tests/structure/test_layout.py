@@ -1,8 +1,9 @@
-"""What docs and docstrings say about folders and files agrees with the tree."""
+"""What docs say about folders and files agrees with the tree, and none is too large."""
 
 import ast
 import re
 import tomllib
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -124,3 +125,17 @@ def test_each_path_in_the_docstring_of_a_package_exists():
         if not exists(folder, name)
     ]
     assert missing == []
+
+
+def test_no_module_has_over_750_lines():
+    lines = {
+        str(file.relative_to(TOP)): file.read_bytes().count(b"\n")
+        for file in PACKAGE.rglob("*.py")
+    }
+    assert {name: n for name, n in lines.items() if n > 750} == {}, "split it by job"
+
+
+def test_no_folder_has_over_35_modules():
+    modules = Counter(str(f.parent.relative_to(TOP)) for f in PACKAGE.rglob("*.py"))
+    crowded = {name: n for name, n in modules.items() if n > 35}
+    assert crowded == {}, "give it subpackages by job"
