@@ -19,10 +19,7 @@ from typing import (
 from clusterkit.actors.handlers import CallHandler, CastHandler
 
 if TYPE_CHECKING:
-    from collections.abc import (
-        Callable,
-        Coroutine,
-    )
+    from collections.abc import Callable, Coroutine
 
     from clusterkit.actors.handler_types import CallMethod, CastMethod
     from clusterkit.actors.server import GenServer

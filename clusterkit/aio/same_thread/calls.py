@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.bridge.requests import (
-    Call,
-)
+from clusterkit.bridge.requests import Call
 from clusterkit.errors import ClusterError
 from clusterkit.runtime.send.pending_calls import Pending
 

@@ -4,15 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cluster.services.join_notices import (
-    MAX_JOINED,
-    NoticeTable,
-)
-from clusterkit.core.channel_pattern import (
-    check_pattern,
-    is_pattern,
-    matches,
-)
+from clusterkit.cluster.services.join_notices import MAX_JOINED, NoticeTable
+from clusterkit.core.channel_pattern import check_pattern, is_pattern, matches
 
 if TYPE_CHECKING:
     from clusterkit.cluster.services.send_windows import SendWindows

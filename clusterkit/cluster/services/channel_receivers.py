@@ -6,13 +6,8 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from clusterkit.cluster.services.channel_members import JOINED
-from clusterkit.cluster.services.join_notices import (
-    MAX_JOINED,
-    NoticeSender,
-)
-from clusterkit.core.channel_pattern import (
-    matches,
-)
+from clusterkit.cluster.services.join_notices import MAX_JOINED, NoticeSender
+from clusterkit.core.channel_pattern import matches
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:

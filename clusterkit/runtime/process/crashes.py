@@ -5,27 +5,18 @@
 
 from __future__ import annotations
 
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    cast as typed,
-)
+from typing import TYPE_CHECKING, Any, cast as typed
 
 from clusterkit.actors.secrecy import as_logged
 from clusterkit.actors.typecheck.arguments import misfit_behind
-from clusterkit.errors import (
-    Rejected,
-    RemoteFault,
-)
+from clusterkit.errors import Rejected, RemoteFault
 from clusterkit.errors.refused_input import limit_of, past_limit
 from clusterkit.runtime.crash_barrier import leaves, split_crash
 from clusterkit.runtime.faults import traceback_of
 from clusterkit.runtime.process import crash_log
 from clusterkit.runtime.process.crash_hints import hint_for, with_hint
 from clusterkit.runtime.process.crash_log import handler_of
-from clusterkit.runtime.process.mailbox import (
-    INFO,
-)
+from clusterkit.runtime.process.mailbox import INFO
 from clusterkit.runtime.start_gate import StartRefused, StoppedFirst
 from clusterkit.runtime.sure_bugs import judged
 from clusterkit.wire import messages as m

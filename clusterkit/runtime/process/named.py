@@ -7,27 +7,17 @@ Its sibling `EntityProcess` has no such policy; see `entities/activation.py`.
 from __future__ import annotations
 
 import logging
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    Final,
-    cast as typed,
-)
+from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 import trio
 
-from clusterkit.actors.classes.class_options import (
-    setting,
-)
+from clusterkit.actors.classes.class_options import setting
 from clusterkit.actors.handlers import own_handlers
 from clusterkit.actors.runner import run_method
 from clusterkit.actors.secrecy import as_logged, note_failed_start
 from clusterkit.actors.server import Down, GenServer, concurrent_caller
 from clusterkit.core.restart_intensity import KeptCastsWindow, RestartWindow
-from clusterkit.errors import (
-    ActorDown,
-    ConfigError,
-)
+from clusterkit.errors import ActorDown, ConfigError
 from clusterkit.events import ActorGaveUp, ActorRestarted, ActorWaits
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe
@@ -35,15 +25,8 @@ from clusterkit.runtime.process import kept_casts
 from clusterkit.runtime.process.crash_hints import note_hint
 from clusterkit.runtime.process.crash_log import log_node_ended
 from clusterkit.runtime.process.handler_code import is_in_handler
-from clusterkit.runtime.process.mailbox import (
-    INFO,
-    Item,
-    Own,
-    count,
-)
-from clusterkit.runtime.process.open_scopes import (
-    in_scopes,
-)
+from clusterkit.runtime.process.mailbox import INFO, Item, Own, count
+from clusterkit.runtime.process.open_scopes import in_scopes
 from clusterkit.runtime.process.process import Process
 from clusterkit.structured_logging import log
 from clusterkit.wire import messages as m
