@@ -83,7 +83,7 @@ def test_every_page_linked_to_exists(page):
 
 def drawn():
     """The packages in the picture of the floors, as paths below `clusterkit`."""
-    page = ARCHITECTURE.read_text()
+    page = ARCHITECTURE.read_text().partition("\n## Layers\n")[2]
     path, found = [], set()
     for indent, name in re.findall(r"\n( +)(\w+)/ ", page.split("```")[1]):
         path[len(indent) // 2 - 1 :] = [name]
