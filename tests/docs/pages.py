@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-FOR_NEWCOMERS = ("README.md", "docs/index.md", "docs/tutorial/", "docs/how-to/")
+FOR_NEWCOMERS = ("README.md", "docs/index.md", "docs/guide/", "docs/how-to/")
 FENCE = re.compile(r"^( *)(`{3,})(.*?)\n(.*?)^\1\2 *$", re.DOTALL | re.MULTILINE)
 LINK = re.compile(r"\[[^\]]*\]\(<?([^)\s>]+)>?(?:\s+\"[^\"]*\")?\)")
 

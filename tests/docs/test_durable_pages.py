@@ -12,7 +12,7 @@ from tests.marks import few_seeds
 
 from .releases import opened, release
 
-DEPLOY = "how-to/deploy-a-change.md"
+DEPLOY = "reference/stored-data.md"
 
 
 @few_seeds

@@ -13,7 +13,7 @@ TERMS = {
     "post": "posts?",
     "host": r"hosts?(?!\s+names?\b)",
 }
-MANUAL = [p for p in PAGES if p.parent.name in {"tutorial", "how-to", "explanation"}]
+MANUAL = [p for p in PAGES if p.parent.name in {"guide", "how-to", "explanation"}]
 MANUAL += [p for p in PAGES if p.stem in {"architecture", "change-clusterkit"}]
 NOT_PROSE = re.compile(r"`[^`]*`|^#.*|<!--.*?-->|(?<=\])\([^)]*\)", re.MULTILINE)
 LINKED_OR_ITALIC = re.compile(r"\[[^\]]*\]|\*\w[^*\n]*\*")

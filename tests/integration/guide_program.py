@@ -288,7 +288,7 @@ def machine_of(node):
 
 
 class Deploy(Guide):
-    """docs/how-to/deploy.md: the systemd unit, whose hosts meet through their store."""
+    """docs/guide/deploy.md: the systemd unit, whose hosts meet through their store."""
 
     unit_block = ("ini", "cluster-cli run")
     own_changes = {"shop:Order": "guide_shop:Cart --actor counter=app.counter:Counter"}

@@ -188,7 +188,7 @@ class Split(History):
 
     The `kept` side removes all of the other, which removes any number of `kept`. If that is
     none, it is merely stale, and has also missed the removal of the dead member f.
-    docs/how-to/ring.md has the outcomes, under "Removals during a partition".
+    docs/reference/ring.md has the outcomes, under "Removals during a partition".
     """
 
     def __init__(self, seed):

@@ -6,7 +6,7 @@ The nodes are those of `promise_world.py`, so they run the real state machine of
 From each start, the search gives every command, and then every further one. Each link
 delivers in order, but may lose any message, and the links take turns in any order. At any
 moment the network may recover: the nodes then gossip until they are quiet, and `PromiseJudge`
-checks the promises of docs/how-to/ring.md. A failure is reported as a history, in the
+checks the promises of docs/reference/ring.md. A failure is reported as a history, in the
 notation of `World.play`.
 
 Not searched: gossip timers before the recovery, the random choice of peers, repeated

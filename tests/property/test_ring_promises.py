@@ -96,7 +96,7 @@ def test_the_judge_names_the_broken_promise(promise, commands, lists):
 
 @pytest.mark.parametrize("departure", ["a.leave() a>b", "b.remove(a)"])
 def test_a_former_members_meeting_may_bring_the_last_member_back(departure):
-    """docs/how-to/ring.md names this limit, and its remedy."""
+    """docs/reference/ring.md names this limit, and its remedy."""
     world = World(["ab", "c"]).play(f"a.find(c) {departure} b.leave() settle()")
     assert_faultless(world, "a bc")
     assert_faultless(world.play("b.leave() settle()"), "a b c")
@@ -131,7 +131,7 @@ def test_that_limit_excuses_no_other_return(history):
     ids=["still joining", "one member stays", "removals on both sides"],
 )
 def test_discovery_may_undo_a_removal_that_has_not_settled(rings, history):
-    """docs/how-to/ring.md names these limits, and their remedy."""
+    """docs/reference/ring.md names these limits, and their remedy."""
     world = World(rings.split()).play(f"{history} settle()")
     assert_faultless(world, "abc")
     world.play("a.remove(b) settle() b.find(a) c.find(b) settle()")
@@ -171,7 +171,7 @@ def test_those_limits_excuse_no_other_return(rings, history):
     ],
 )
 def test_meet_is_the_remedy_for_each_limit_of_a_split_ring(history, views, missing):
-    """docs/how-to/ring.md has them, under "When a ring has split in two"."""
+    """docs/reference/ring.md has them, under "When a ring has split in two"."""
     world = written("abcd e f", SPLIT + settled(history))
     assert_faultless(world, views)
     for name in missing:

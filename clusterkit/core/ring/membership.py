@@ -46,7 +46,7 @@ class Membership:
 
     The members are a map of last-writer-wins registers with logical stamps, a
     state-based CRDT (Shapiro et al., 2011). `meet` unites two rings; `insert` moves a
-    single node. docs/how-to/ring.md has the promises and their limits.
+    single node. docs/reference/ring.md has the promises and their limits.
 
     Methods that can change something return the effects to carry out, in order; an
     empty list means that nothing changed. No clock is read here. Only forgetting
