@@ -3,7 +3,8 @@
 A collection holds the loop while it examines objects, so the node freezes the survivors.
 A frozen object is still freed with its last reference, but a frozen cycle is not. Only a
 *thaw* frees that: a collection of all objects. It comes when the heap has doubled, not
-counting the growth that came with more actors.
+counting the growth that came with more actors. A thaw can take a second or more. It follows
+if the actors' states grow that much, if actors leave cycles behind, or after many failed tasks.
 """
 
 from __future__ import annotations
