@@ -9,7 +9,7 @@ from tests.marks import few_seeds
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @few_seeds
 async def test_names_stay_through_a_move_and_the_absent_go(sim, load, end):
-    cls = load("how-to/websockets-and-presence.md", "class Room").Room
+    cls = load("how-to/feeds.md", "class Room").Room
     first = await sim.start("one", entities=[cls], store="db")
     await sim.start("two", entities=[cls], store="db", seeds=[first.address])
     webs = {

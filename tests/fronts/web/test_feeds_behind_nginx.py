@@ -37,7 +37,7 @@ def test_the_chat_streams_and_outlasts_a_bad_gateway(tmp_path, tab):
 
 
 def test_a_websocket_passes_with_the_directives_of_the_manual(tmp_path, tab):
-    manual = ROOT / "docs/how-to/websockets-and-presence.md"
+    manual = ROOT / "docs/how-to/feeds.md"
     [directives] = [block.text for block in blocks(manual) if block.language == "nginx"]
     with Processes(tmp_path, CLUSTERKIT_COOKIE=COOKIE) as run:
         listener, upstream = run.listener()

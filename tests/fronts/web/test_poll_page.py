@@ -41,7 +41,7 @@ def expect_votes(page, *lines):
 
 
 def test_the_manual_quotes_the_script():
-    manual = ROOT / "docs/how-to/websockets-and-presence.md"
+    manual = ROOT / "docs/how-to/feeds.md"
     [script] = [block.text for block in blocks(manual) if block.language == "js"]
     assert script in (EXAMPLES / "poll.html").read_text()
 
