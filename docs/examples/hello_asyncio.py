@@ -19,10 +19,11 @@ class Counter(aio.GenServer):
 
 async def main() -> None:
     async with (
-        aio.create_cluster("foo", port=0, cookie="monster", run_in="loop") as foo,
-        aio.create_cluster("bar", port=0, cookie="monster", run_in="loop") as bar,
+        aio.create_cluster("foo", port=0, cookie="monster") as foo,
+        aio.create_cluster(
+            "bar", port=0, cookie="monster", actors={"counter": Counter}
+        ) as bar,
     ):
-        await bar.start("counter", Counter)
         await foo.meet(bar.address)
         counter = foo.ref(Counter, "counter", at="bar")
         await counter.cast(Counter.reset, 40)

@@ -66,7 +66,7 @@ def test_the_order_of_the_readme_survives_its_crash(tmp_path):
 
 def test_the_nodes_of_the_readme_meet_and_answer_a_call_at_the_prompt(reader):
     _, rest = README.read_text(encoding="utf-8").split("## A GenServer")
-    actors, _ = rest.split("## A saga")
+    actors, _ = rest.split("## How the core works")
     typed = set(re.findall(r"^foo> (\w+)", actors, re.MULTILINE))
     assert typed == {"meet", "insert", "inspect", "call", "cast", "remove"}
     reader.follow(actors)
@@ -74,7 +74,7 @@ def test_the_nodes_of_the_readme_meet_and_answer_a_call_at_the_prompt(reader):
 
 def test_the_hosts_of_the_readme_meet_through_their_store(reader):
     _, rest = README.read_text(encoding="utf-8").split("## A saga")
-    saga, hosts = rest.split("## Durable entities")[0].split("## More processes")
+    saga, hosts = rest.split("## Django")[0].split("A *host* is")
     assert "--meet" not in hosts
     assert "`cluster-cli -p 7022 nodes` lists both" in hosts
     reader.follow(saga.split("```sh")[0] + "```sh\ncluster-cli cookie new\n```")
