@@ -4,6 +4,12 @@ A host that has met only some of the others takes itself for the owner of too ma
 would start entities that run elsewhere. Hosts enlist under a lock, so of any two hosts the
 later one finds the row of the earlier one. It is therefore enough that each host waits for the
 earlier ones. `HostDiscovery.expects_host` says what waits, and how seeds change that.
+
+A host also stops expecting another if it meets an earlier working host whose ring lacks
+that other host. An earlier host behind a firewall is expected for up to 7 s, which exceeds
+the default `call_timeout`. If the only host of a saved kind crashes, and is replaced in
+another container under another name and address, the new host cannot tell that the old one
+is dead. Its entities then start `LONG_SILENCE` later.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ Before the vote, this host *redials* the lost hosts, that is, tries to connect t
 again. The reason is that a host whose own network fails takes all others for dead. When its
 network returns, the store often answers before the other hosts do. A vote at that moment
 would count hosts as lost that are about to return.
+
+A host that has shut down, or whose port is closed, is known to have ended. A takeover from
+it does not wait for a vote.
 """
 
 from __future__ import annotations
