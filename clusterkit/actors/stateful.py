@@ -47,6 +47,15 @@ class StatefulEntity(Entity, Generic[S]):
     The state is encoded after each message, except after a call with `read_only=True`. If it
     does not fit its type, or outgrows `Config.max_message` less 1 KiB, the entity crashes.
     After any crash of a handler, the next instance has the state as it was last encoded.
+    `Rejected` undoes nothing.
+
+    The state is also encoded or saved while a stream, or a handler with `concurrent=True`,
+    is at an `await`. So let such a handler finish each change before it awaits. If such a
+    handler crashes, the handlers that are still running fail, too.
+
+    A stored state stays until you assign None, also after `exit`. If the class has its own
+    `initial`, the None is stored instead. Without a store, a release drops the fields that
+    its class lacks, also in a rollback.
 
     The encoding takes time in proportion to the size of the state. For a large, busy state,
     subclass `Entity`, and write `dump` and `load`.
@@ -69,7 +78,11 @@ class StatefulEntity(Entity, Generic[S]):
 
     @property
     def state(self) -> S:
-        """The state of this entity. Change it in place, or assign a new state."""
+        """The state of this entity. Change it in place, or assign a new state.
+
+        `__init__` cannot use it yet. `DurableEntity.state` describes its types, and which
+        objects the host copies after a message.
+        """
         try:
             return self.__dict__["state"]  # type: ignore[no-any-return]
         except KeyError:

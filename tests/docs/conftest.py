@@ -15,7 +15,7 @@ import pytest
 from clusterkit import DurableEntity, aio, call
 
 from .checkouts import ROOT, Checkout, clean_environment, copy_tree, ended, run_python
-from .pages import blocks
+from .pages import Block, blocks, name_of
 
 if TYPE_CHECKING:
     import subprocess
@@ -72,10 +72,18 @@ def network_is_there() -> bool:
 
 @pytest.fixture
 def load(monkeypatch):
-    """Return a function that imports the block of a page which has a given text."""
+    """Return a function that imports the block of a page which has a given text.
+
+    An example's file counts as a page with one block.
+    """
 
     def load(page, text, **names):
-        (block,) = [b for b in blocks(ROOT / "docs" / page) if text in b.text]
+        path = ROOT / "docs" / page
+        if path.suffix == ".py":
+            found = [Block(name_of(path), 1, ("python",), path.read_text("utf-8"))]
+        else:
+            found = blocks(path)
+        (block,) = [b for b in found if text in b.text]
         module = ModuleType(f"block_{block.line}")
         monkeypatch.setitem(sys.modules, module.__name__, module)
         vars(module).update(DurableEntity=DurableEntity, aio=aio, call=call, **names)

@@ -77,7 +77,7 @@ async def test_entity_becomes_durable(sim, load):
 
 @few_seeds
 async def test_cart_outlives_its_node(sim, load):
-    cart = load("how-to/state-that-survives.md", "class Basket").Cart
+    cart = load("examples/invoices.py", "class Basket").Cart
     add = ("ann", "add", {"item": "tea"})
     assert [await release(sim, cart, add) for _ in range(2)] == [[1], [2]]
 
@@ -92,7 +92,8 @@ async def test_mail_that_goes_out_twice_has_one_id(sim, load):
             sim.store("db").down()
             is_sent.set()
 
-    invoice = load("how-to/state-that-survives.md", "class Invoice", mail=mail).Invoice
+    example = load("examples/invoices.py", "class Invoice")
+    example.mail, invoice = mail, example.Invoice
     node = await sim.start("a", entities=[invoice], store="db")
     await node.entity(invoice, "ann").call(invoice.approve)
     await is_sent.wait()

@@ -11,7 +11,7 @@ from tests.waiting import eventually
 
 from .checkouts import ROOT
 
-ENTITIES, REMINDERS = "how-to/entities.md", "how-to/reminders.md"
+ENTITIES, REMINDERS = "examples/lobby.py", "examples/renewals.py"
 TESTING = "how-to/test-your-actors.md"
 once = simulated(seeds=[0])
 
