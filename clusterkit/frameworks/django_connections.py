@@ -9,6 +9,10 @@ A connection that works stays open until the node ends, whatever its `CONN_MAX_A
 That is because handlers share asgiref's thread, and one of them may be in the middle of an
 `aiterator()`. Other threads return a connection to its pool when their function ends; see
 `releasing`.
+
+A pool is never closed, and a connection does not return to it if the function leaves a
+transaction or a cursor open. After a restart of the database, one query on each connection
+may fail.
 """
 
 from __future__ import annotations
