@@ -102,6 +102,11 @@ class Log(Generic[T]):
     the class declares a new log instead, that looks like a rename, and the entity does not
     load. To retire a log, trim all its entries first.
 
+    If `init` moves a list from the state into a log, do that at its top, so that `entity
+    check` reaches the move and finds the entities that would fail to start. Each entry gets
+    the time of the move. A list that exceeds the limits of `BoundLog.append` needs several
+    runs of a handler.
+
     Args:
         entry_type: The type of an entry: anything that `DurableEntity.state` can be. For a
             union, type checkers need an annotation: `events: Log[A | B] = Log(A | B)`.
