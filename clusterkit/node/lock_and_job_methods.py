@@ -47,6 +47,10 @@ class Coordination:
 
         Leases expire by the store's clock.
 
+        An actor can hold a lock for as long as it lives. Take the lock in its `init`, keep
+        it in an `AsyncExitStack`, and close the stack in its `terminate`. If the lock is
+        lost, the actor crashes.
+
         Args:
             name: Any text of 1 to 1,024 bytes without NUL.
             ttl: Seconds of the lease: how long others wait for a holder that has died.
@@ -140,9 +144,10 @@ class Coordination:
         handlers.
 
         **After the method's instance has ended,** the job keeps running on that old object, until
-        another call of `once` with the same name replaces it. So call `once` in `init`, and give
-        an entity `always=[...]` if the job changes its state. A marked method then begins a
-        scheduled run up to 1 s late, so that a live instance on another node goes first.
+        another call of `once` with the same name replaces it. So call `once` in `init`, and
+        `Job.cancel` in `terminate`. Give an entity `always=[...]` if the job changes its state.
+        A marked method of an ended instance begins a scheduled run up to 1 s late, so that a
+        live instance on another node goes first.
 
         **Failures.** If the node of a run crashes, another node begins the run again after up
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again
@@ -151,6 +156,8 @@ class Coordination:
         **Threads.** A run holds the job's lock until its threads have ended, even after a
         cancellation. That covers `run_in_executor`, and `to_thread` of asyncio, anyio and
         trio without `abandon_on_cancel`. The node's shutdown waits for these threads.
+        To let such a thread notice the cancellation, call `JobRun.check` in it regularly.
+        Nothing waits for a thread that you have started yourself.
 
         **Deploys.** While nodes with different schedules run side by side, the job is due
         at the times of both.
