@@ -1,4 +1,10 @@
-"""What blocks an event loop from outside: garbage collections, and threads with the GIL."""
+"""What blocks an event loop from outside: garbage collections, and threads with the GIL.
+
+CPU-bound threads can stall a node's event loop, because they compete with it for the GIL.
+The node then lowers `sys.setswitchinterval` until those threads stop, unless the program
+has set the interval itself. A shorter interval does not help against a single long call
+that holds the GIL, such as `json.loads` of a huge text.
+"""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ import re
 import pytest
 
 import clusterkit
-from clusterkit.core import HashRing
+from clusterkit.core import HashRing, hash_ring
 from clusterkit.node.commands.ring_shares import shares
 
 from . import reference_pages as pages
@@ -105,7 +105,7 @@ def test_the_picture_of_the_floors_has_every_package():
 
 
 def test_the_shares_of_a_ring_are_as_told():
-    text = (DOCS / "how-to" / "ring.md").read_text()
+    text = hash_ring.__doc__
     table = re.findall(r"^\| (\d+) \| ([\d.]+) % \| ([\d.]+) % \|$", text, re.MULTILINE)
     assert len(table) == 4
     for weight, fullest, emptiest in table:
