@@ -58,6 +58,11 @@ _REOPEN: Final = 5.0  # seconds until a socket that failed is opened again
 class Beacons:
     """Find nodes of the same ring and cookie on the LAN, by UDP.
 
+    A beacon shows the names of the ring and the node, and the node's address, to the whole
+    LAN. Beacons are signed with the cookie, so an attacker can test guesses of the cookie
+    against them, even if you use TLS. An attacker can also suppress beacons with a flood,
+    which does not affect existing connections.
+
     Args:
         group: The multicast group; None for no multicast.
         broadcast: The broadcast address; None for no broadcast.
