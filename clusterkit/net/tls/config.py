@@ -41,6 +41,14 @@ class Tls:
     TLS adds one round trip to a new connection. On a machine with two CPUs, a connection
     took 15 ms of CPU time instead of 7 ms, for both ends together. Many concurrent calls
     and casts showed no measurable difference.
+
+    A stolen private key works from any machine. Even with `hostnames`, the accepting node
+    does not check the address of the side that connects. Neither side compares a node's
+    name with its certificate, or consults a list of revoked certificates.
+
+    If each node has its own certificate, the handshake detects a man in the middle, even
+    one who has another valid certificate. If several nodes share one certificate, an
+    attacker who has that key can relay their connections undetected.
     """
 
     certificate: FilePath
@@ -80,6 +88,8 @@ class TlsContexts:
     cluster must all use `Tls` or all use `TlsContexts`: the handshake is bound to the two
     certificates with `Tls`, and to the connection's `tls-unique` value with `TlsContexts`.
     `cluster-cli` supports only `Tls`.
+
+    The expiry dates for the warning `tls_expires` are read only once, at the start.
     """
 
     listener: ssl.SSLContext
