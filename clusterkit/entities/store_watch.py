@@ -8,6 +8,9 @@ is no witness, however late each host notices the beginning or the end of the ou
 A host gives up only the kinds that need the store. It keeps a kind while another host of
 that kind has no store, or cannot take over saves. It takes a kind back at once when the
 last other host of that kind goes.
+
+Non-durable entities that have a typed state, `dump` or reminders move, too, and take their
+unsaved changes along. A full disk moves no entity, because the store still answers.
 """
 
 from __future__ import annotations

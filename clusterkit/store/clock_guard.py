@@ -7,6 +7,11 @@ After the store's clock has jumped, its time does not count as *steady* until th
 jumped back, or has kept its new time for `PROBATION`. Only a steady time may be used to set
 a deadline, or to decide that a deadline has passed. A row with a time later than the
 `horizon` was written while the store's clock was ahead.
+
+The guard covers the sleeps and timeouts of tasks, the reminders of durable entities,
+scheduled jobs, and the removal of expired rows. A new host whose own clock differs from the
+store's delays deadlines as after a jump. A wait that began while the store's clock was
+ahead starts again when the clock is corrected.
 """
 
 from __future__ import annotations

@@ -7,6 +7,13 @@ a store whose migration number is higher than any it knows.
 A host may lack the privileges to migrate, and restoring a backup may lower the store's
 number. So the code must also work without a migration, and each transaction that depends on
 a migration reads the number again.
+
+A host tries to migrate at its first step with a limit, at each request for a pause, and
+every five minutes while it has to ignore priorities. A migration waits up to 500 ms for
+each lock, and then gives up without a change. It works behind PgBouncer, and lifts the
+role's `statement_timeout` for its own transaction. Migration 1 reads the waiting steps to
+build two indexes, and rewrites no table. On PostgreSQL only work on limits waits meanwhile;
+on SQLite all writes do.
 """
 
 from __future__ import annotations

@@ -3,6 +3,13 @@
 `store check` reports all of these risks, and also an old snapshot that holds up the vacuum.
 A running node logs only the settings under which a failover can lose commits. If the old
 Alembic manages the store's database, `preparation.prepare` refuses the store.
+
+An old Alembic manages the database if its table of versions is there, in any schema, and
+even under another name. Without that table, `store check` only warns.
+
+An old snapshot slows commits, because each commit has to skip the old versions of its row,
+which vacuum cannot remove yet. Each poll likewise skips the rows that were deleted since
+the snapshot began.
 """
 
 from __future__ import annotations
