@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Callable
 
     from clusterkit.names import Address
@@ -76,6 +77,10 @@ class ByteStream(Protocol):
 
     def close(self) -> None:
         """Close at once. A task that waits on the stream gets `StreamBroken`."""
+        ...
+
+    def release(self) -> socket.socket | None:
+        """End as `close` does, but return the socket open; None if there is none."""
         ...
 
 

@@ -127,6 +127,10 @@ class MemoryStream:
             self.outgoing.send(RST if unread else FIN)
         self._release()
 
+    def release(self) -> None:
+        """Close, since there is no socket that could stay open."""
+        self.close()
+
     def reset(self, reason: str) -> None:
         """Break this end; a random part of the unread bytes can still be read."""
         if self.gone:

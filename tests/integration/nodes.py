@@ -92,6 +92,12 @@ def got(node):
     return node._runtime.local("sink").server.got
 
 
+def end_seen_by(node):
+    """Return the state of the latest shutdown that a node has seen; None without one."""
+    departures = node._runtime.departures
+    return next(map(departures.state_of, departures.recent()), None)
+
+
 class Wire:
     """Forwards TCP connections to another port, and can damage them.
 

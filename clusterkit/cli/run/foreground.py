@@ -124,6 +124,7 @@ async def _running(
         async with create_cluster(**with_loop_on_demand(given, factories.loop)) as node:
             if PROGRAM:  # as a system task, it goes on during the shutdown
                 trio.lowlevel.spawn_system_task(freezer.run, node)
+                node._runtime.departures.lifelines.last_until_exit = True  # noqa: SLF001
             yield node
 
 

@@ -18,6 +18,7 @@ from clusterkit.net.tls.credentials import describe
 from clusterkit.net.transport import StreamBroken, always
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Callable
 
     from clusterkit.net.tls.credentials import Credentials
@@ -272,3 +273,8 @@ class TlsStream:
             with suppress(StreamBroken):
                 self._flush()
         self._inner.close()
+
+    def release(self) -> socket.socket | None:
+        """End without a close_notify, and return the socket open."""
+        self._secured = False
+        return self._inner.release()

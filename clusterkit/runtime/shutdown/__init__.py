@@ -68,6 +68,5 @@ Read `phases.py` and `timetable.py` first: they decide, without a clock or I/O. 
 has the phase, waits for quiescence and stops the actors. `door.py` holds messages back, and
 keeps a record of each actor, which is in `ending_actor.py`. `node/shutdown.py` takes the eight
 steps, since it knows the parts above the runtime. The handover is in `entities/handover/`.
-`departures.py` has what a node sees of the shutdowns of its peers. `busy_threads.py` tells
-whether a node can promise them its end.
+`departures.py` has what a node sees of the shutdowns of its peers.
 """

@@ -14,6 +14,7 @@ from clusterkit.node import assembly
 from clusterkit.node.commands.dispatcher import command
 from clusterkit.node.commands.rows import actor_rows
 from clusterkit.node.commands.server import CommandServer
+from tests.integration.nodes import end_seen_by
 from tests.waiting import until
 
 
@@ -175,16 +176,15 @@ async def test_a_node_that_has_left_names_the_ring_to_join(at_foo, foo, bar):
 
 
 async def test_inspect_shows_the_states_only_on_a_terminal(
-    at_foo, foo, start_node, home, monkeypatch
+    at_foo, foo, start_node, home
 ):
-    monkeypatch.setattr("clusterkit.runtime.shutdown.departures.EXIT", 0)
     async with foo.events(MemberUp, MemberLeft) as events:
         async with start_node("bar", state=home / "bar.state") as bar:
             await foo.meet(bar.address)
             assert await anext(events) == MemberUp("bar")
             before = (await at_foo("inspect")).out
         assert await anext(events) == MemberLeft("bar")
-    await until(lambda: not foo.kernel.is_connected("bar"))
+    await until(lambda: end_seen_by(foo) == "stopped")
     rows = (await at_foo("inspect", terminal=True)).out.splitlines()[2:]
     assert [row.split()[::3] for row in rows] == [["bar", "stopped"], ["foo", "alive"]]
     assert (await at_foo("inspect")).out == before
@@ -197,18 +197,17 @@ async def test_a_node_without_a_ring_holds_no_keys(at_foo, foo):
 
 
 async def test_a_member_that_has_shut_down_is_shown_as_stopped(
-    at_foo, foo, start_node, home, monkeypatch
+    at_foo, foo, start_node, home
 ):
-    monkeypatch.setattr("clusterkit.runtime.shutdown.departures.EXIT", 600)
     async with foo.events(MemberUp, MemberLeft) as events:
         async with start_node("bar", state=home / "bar.state") as bar:
             await foo.meet(bar.address)
             assert await anext(events) == MemberUp("bar")
-        assert await anext(events) == MemberLeft("bar")
+            await bar.shutdown()
+            assert await anext(events) == MemberLeft("bar")
+            assert "ending" in (await at_foo("members", terminal=True)).out
     assert (await at_foo("members")).data[0]["state"] == "left"
-    assert "ending" in (await at_foo("members", terminal=True)).out
-    monkeypatch.setattr("clusterkit.runtime.shutdown.departures.EXIT", 0)
-    await until(lambda: not foo.kernel.is_connected("bar"))
+    await until(lambda: end_seen_by(foo) == "stopped")
     shown = (await at_foo("members", terminal=True)).out.splitlines()
     assert [line.split()[0::2][:2] for line in shown[1:]] == [
         ["bar", "stopped"],

@@ -7,7 +7,6 @@ from clusterkit import GenServer, cast
 from clusterkit.cli.live.page import cluster_page
 from clusterkit.node.overview import overview
 from clusterkit.node.overview.overview import overview_of
-from clusterkit.runtime.shutdown.departures import EXIT
 from clusterkit.testing import simulate
 from clusterkit.web.dashboard.redaction import redacted
 from clusterkit.web.dashboard.timeline import Timeline
@@ -71,7 +70,7 @@ def test_the_notice_has_the_casts_that_the_node_has_counted(work, on_exit):
         await load(baz, *work)
         await overview_of(foo).act("drain", "baz", by="bob")
         await follow(overview_of(foo), baz)
-        await trio.sleep(EXIT + 1)
+        await trio.sleep(3)
         snapshot = await overview_of(foo).snapshot()
         lost = baz._runtime.drop_counts.dropped.total()
         assert lost > 20
@@ -111,14 +110,14 @@ def test_casts_that_go_back_are_no_loss_and_earlier_drops_do_not_count():
     simulate(main)
 
 
-def test_a_node_is_ending_while_it_waits_for_a_peer_that_is_away():
+def test_the_notice_counts_the_casts_for_a_peer_that_is_away():
     async def main(sim):
         foo, _, baz = await ring(sim, on_exit="stay")
         await sim.crash("bar")
         await trio.sleep(0.1)
         await baz.cast("slow@bar", "work", 1)
-        baz.drain()
-        snapshot = await follow(overview_of(foo), baz)
+        await sim.stop("baz")
+        snapshot = await overview_of(foo).snapshot()
         assert notices(snapshot)[0].endswith("1 for unreachable nodes may be lost")
 
     simulate(main)
@@ -202,22 +201,15 @@ def test_a_shutdown_that_outlasts_the_hour_is_still_ending(monkeypatch):
     simulate(main)
 
 
-@pytest.mark.parametrize(
-    ("account", "text"),
-    [
-        ((1, 0, None), "may still work in a thread, and lost 1 cast"),
-        ((-1, 0, 0), "has stopped; its release does not report lost casts"),
-        (("1", [], 0), "has stopped; its release does not report lost casts"),
-    ],
-)
-def test_an_open_end_is_not_called_stopped_and_an_invalid_account_is_ignored(
-    account, text
-):
+@pytest.mark.parametrize("account", [(1,), (-1, 0), ("1", [])], ids=str)
+def test_an_invalid_account_is_ignored(account):
+    text = "has closed its links; its release reports no exit and no lost casts"
+
     async def main(sim):
         foo, _, baz = await ring(sim, on_exit="stay")
         baz._runtime.shutdown._account = lambda *_: account
         await sim.stop("baz")
-        await trio.sleep(EXIT + 1)
+        await trio.sleep(3)
         assert row_of(await overview_of(foo).snapshot()).why == (text,)
 
     simulate(main)

@@ -82,11 +82,11 @@ def finish(baz):
 
 
 @pytest.mark.parametrize("how", ["drain", "sigterm"])
-def test_the_row_says_ending_until_the_process_has_ended(page, how):
+def test_the_row_says_ending_until_the_node_has_ended(page, how):
     with ending(page, how) as (baz, row):
         finish(baz)
         expect(row.locator(".pill")).to_have_text(["left"])
-        assert baz.poll() == 0
+        assert baz.wait(60) == 0
         notice = page.locator(".departure")
         expect(notice).to_contain_text("baz has stopped, and lost 22 casts.")
         expect(page.locator("#summary")).to_contain_text("22 in shutdowns")
@@ -102,5 +102,5 @@ def test_a_process_that_is_killed_meanwhile_is_not_called_stopped(page):
 def test_a_node_of_the_previous_release_is_ending_too(page, previous_release):
     with ending(page, "drain", environment(previous_release)) as (baz, row):
         finish(baz)
-        expect(row).to_contain_text("its release does not report lost casts")
-        assert baz.poll() == 0
+        expect(row).to_contain_text("its release reports no exit")
+        assert baz.wait(60) == 0
