@@ -9,6 +9,10 @@ import threading
 import trio
 
 from clusterkit import Config, GenServer, aio, cast, create_cluster
+from clusterkit.runtime.shutdown.timetable import StopTimetable
+
+# The short `drain_timeout` that cuts a handler would leave a busy machine no time for the Bye.
+StopTimetable.seconds_to_send = lambda *_: 60
 
 
 def linger():

@@ -149,7 +149,8 @@ async def test_no_socket_stays_open_whichever_node_ends_first():
 
 
 async def test_no_socket_is_held_for_the_previous_release(baz_beside, previous_release):
-    async with baz_beside(*RUN, "--meet", release=previous_release) as (foo, _):
+    plain = RUN[: RUN.index("--actor")]
+    async with baz_beside(*plain, "--meet", release=previous_release) as (foo, _):
         await until(lambda: foo.kernel.is_connected("baz"))
         await foo.shutdown()
         assert not foo._runtime.departures.lifelines._held
