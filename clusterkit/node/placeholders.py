@@ -1,4 +1,8 @@
-"""Placeholders in the names of nodes and clients: `{host}`, `{pid}` and `{random}`."""
+"""Placeholders in the names of nodes and clients: `{host}`, `{pid}` and `{random}`.
+
+A host name that is too long, or has characters that a node's name cannot have, is shortened
+or cleaned, and gets a hash.
+"""
 
 from __future__ import annotations
 

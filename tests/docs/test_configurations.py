@@ -99,6 +99,7 @@ def test_a_unit_on_a_page_starts_a_node(block: Block, machine) -> None:
     (line,) = re.findall(r"^ExecStart=(.*)$", text.replace("\\\n", " "), re.MULTILINE)
     line = line.replace("/etc/shop", str(machine))
     line = re.sub(r"postgresql://\S+", "shop.db", line)
+    line = line.replace("--entity shop:Router --actor quotes=shop:Quotes", "")
     line = line.replace("shop:Order", f"{__name__}:Cart")
     words, environ = shlex.split(line.replace("/var/lib/shop", str(machine)))[1:], {}
     if words[:2] == ["manage.py", "clusterkit"]:  # add what the app for Django adds

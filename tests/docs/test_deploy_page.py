@@ -1,4 +1,4 @@
-"""The script of "Deploy" gives all workers new code, and no call fails meanwhile."""
+"""The script of "Starts and shutdowns" gives all workers new code, and no call fails."""
 
 import sys
 from collections import Counter
@@ -41,7 +41,7 @@ async def test_workers_restart_one_by_one_under_load(run, home):  # noqa: F811
         "7022 7023 7024": " ".join(node.rpartition(":")[2] for node in nodes),
         "cluster-cli": Path(sys.executable).with_name("cluster-cli"),
     }
-    script = replaced(block("starts.md", "bash"), changes)
+    script = replaced(block("../reference/starts-and-shutdowns.md", "bash"), changes)
     totals, answered_by = Counter(), {}
 
     async def buy(key):

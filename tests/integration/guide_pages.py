@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 
 PAGES = Path(__file__).parents[2] / "docs/how-to"
+DEPLOY = "../guide/deploy.md"
 KEPT = 30
 """Seconds for which CoreDNS repeats an answer, as Kubernetes sets it up."""
 
@@ -36,7 +37,7 @@ class Unit:
     """The systemd unit of deploy.md that contains a text, with some changes."""
 
     def __init__(self, language, containing, changes):
-        text = block("deploy.md", language, containing).replace("\\\n", " ")
+        text = block(DEPLOY, language, containing).replace("\\\n", " ")
         lines = re.findall(r"^(\w+)=(.*)$", replaced(text, changes), re.MULTILINE)
         self.command = shlex.split(dict(lines)["ExecStart"])
         self.kill_mode = dict(lines).get("KillMode", "control-group")

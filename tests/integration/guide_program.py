@@ -34,6 +34,7 @@ from clusterkit.errors import ClusterError
 from clusterkit.names import Address
 
 from .guide_pages import (
+    DEPLOY,
     KEPT,
     Manifest,
     Unit,
@@ -291,7 +292,10 @@ class Deploy(Guide):
     """docs/guide/deploy.md: the systemd unit, whose hosts meet through their store."""
 
     unit_block = ("ini", "cluster-cli run")
-    own_changes = {"shop:Order": "guide_shop:Cart --actor counter=app.counter:Counter"}
+    own_changes = {
+        "shop:Order --entity shop:Router": "guide_shop:Cart",
+        "quotes=shop:Quotes": "counter=app.counter:Counter",
+    }
     clean_status = 0
 
     def command(self, machine):
@@ -353,9 +357,9 @@ class Deploy(Guide):
 
     async def take_out(self, names):
         assert names == ["two", "three"]  # the page takes out three
-        await self.cli(*told("deploy.md", "leave"))
+        await self.cli(*told(DEPLOY, "leave"))
         await self.stop(names)
-        await self.cli(*told("deploy.md", "remove", {"three": "two"}))
+        await self.cli(*told(DEPLOY, "remove", {"three": "two"}))
         return ["one"]
 
 

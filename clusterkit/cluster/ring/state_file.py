@@ -2,6 +2,10 @@
 
 It is JSON, so that an operator can read it, with a checksum, so that a damaged file is
 noticed. `Membership.to_plain` provides the content.
+
+The file may be a symbolic link. A `.lock` file beside it keeps a second process out. A
+change of the ring is saved before other nodes learn of it, so a full disk refuses the
+command.
 """
 
 from __future__ import annotations
