@@ -12,12 +12,13 @@ from tests.marks import few_seeds
 
 from .releases import opened, release
 
+CHANGES = "guide/change-your-code.md"
 DEPLOY = "reference/stored-data.md"
 
 
 @few_seeds
 async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load):
-    page = load(DEPLOY, "class OldWallet")
+    page = load(CHANGES, "class OldWallet")
     first, second = opened(page.OldAccount), opened(page.Account)
     third = opened(load(DEPLOY, "version=3").Account)
     read, changed = ("read", "put", {}), ("changed", "put", {})
@@ -35,7 +36,7 @@ async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load)
 
 @few_seeds
 async def test_former_name_of_a_handler_takes_calls_and_posts(sim, load):
-    class Account(load("how-to/change-a-handler.md", "add = deposit").Account):
+    class Account(load(CHANGES, "add = deposit").Account):
         @call
         def balance(self):
             return self.state

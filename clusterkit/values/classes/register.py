@@ -97,6 +97,11 @@ def register(
     For pydantic, a change in place, such as `order.tags.append(…)`, does not set a field.
     So a stored post or task is also refused if the field is a list, dict or set with items.
 
+    **Renaming a class.** First let all processes read the new name, with `register(Old,
+    name="New")`. Then rename the class, and keep `register(New, name="Old")` for as long as
+    stored posts, tasks or tables contain the old name. For several old names, call
+    `register` once for each. New rows get the name that was registered last.
+
     **Dataclasses and models.** An instance arrives with the values that its fields had.
     Its constructor runs on the receiver, and so sets the attributes that are not fields.
     If the constructor changes a field, the field is set back. For a pydantic model (2.11
@@ -123,7 +128,15 @@ def register(
     unregistered `IntEnum`, `StrEnum` or `(str, Enum)` travels as its plain value. The receiver
     makes the member wherever its own annotation names the enum: in a parameter, a field, or
     the result of a call, stream or feed. Elsewhere the value stays plain, also in a union such
-    as `Plan | str`. Do not register such an enum once it is deployed.
+    as `Plan | str`. Do not add or remove a bare `@register` once such an enum is deployed,
+    because old processes would refuse calls, drop casts and fail to read answers.
+
+    To get members of an enum that has `plain=True`, take two deploys. First write
+    `Plan(plan).value` wherever an argument or an answer becomes text, as in a key, a step's
+    name or a URL. A member of a `(str, Enum)` prints as `Plan.PRO`, where its plain value
+    printed as `pro`. A value from the state or from a step's result is a member already, so
+    leave its text as it is. Then remove the whole decorator. Running sagas get members,
+    too, so first let those end that test such an argument with `is`.
 
     **Subclasses** of `str`, `int`, `UUID`, `Decimal`, `date` and `datetime`, such as
     asyncpg's `UUID`, arrive as the base class. Register such a subclass if its instances

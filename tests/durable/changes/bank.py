@@ -1,4 +1,4 @@
-"""Three releases of a service, with a kind for each row of the table in "Deploy a change".
+"""Three releases of a service, with a kind for each row of the table in stored-data.md.
 
 `RELEASE` in the environment chooses one. As a program it is a host or a web process. Each
 kind keeps a number of euros, which a web process reads with `get` and sets with `put`.

@@ -1,4 +1,4 @@
-"""The rows of the table in "Deploy a change" go through rolling deploys of real processes.
+"""The rows of the table in stored-data.md go through rolling deploys of real processes.
 
 Web processes of both releases stay connected. In the order that the row gives, each read
 returns the last write. In the other order it may fail, and still returns no wrong value.
@@ -42,8 +42,8 @@ KEYS = range(3)
 
 def orders():
     """Return for the second and third release which processes get it first, by kind."""
-    section = text_of("deploy-a-change.md").partition("## With separate web")[2]
-    table = re.findall(r"^\| (.*) \| (.*) \|$", section, re.MULTILINE)
+    section = text_of("../reference/stored-data.md").partition("## Fields")[0]
+    table = re.findall(r"^\| (.*) \| .* \| (.*) \|$", section, re.MULTILINE)
     found = {2: {}, 3: {}}
     for words, kind in ROWS.items():
         (order,) = (order for change, order in table if change.startswith(words))

@@ -440,7 +440,7 @@ class World:
                 await self.drain()
             await self.roll_back(old, first)
             if pair.fills_forbidding_model() and not self.has_version:
-                # docs/how-to/entity-check.md has this limit: posts and tasks with such a
+                # docs/reference/stored-data.md has this limit: posts and tasks with such a
                 # model "wait until their host has the new release".
                 await self.roll(new, first)
             await self.drain()
