@@ -14,7 +14,8 @@ the standby may lack it. Each sign of such an interruption begins a new *epoch*.
 returns only after some write of the current epoch has reached the standby, which then has
 all earlier commits, too. So a failover to that standby loses nothing that a request has
 returned. The exceptions are a save that has written nothing, and a request with
-`needs_standby=False`: neither waits for the standby.
+`needs_standby=False`: neither waits for the standby. And a node that has noticed no
+interruption may show another node's interrupted commit, whose call has no answer yet.
 
 `Database` also owns the store's background tasks. A node calls `open`, and starts `run`.
 When the node shuts down, it calls `drain`, `cut` and `aclose`.

@@ -34,7 +34,8 @@ SECTION = STORE.partition("\n### Connections and PgBouncer\n")[2].partition("\n#
 PAGE = (ROOT / "docs/how-to/backups.md").read_text(encoding="utf-8")
 BLOCKS = [found[4] for found in FENCE.finditer(PAGE)]
 # A new block on the page fails here, until a test runs it.
-SYNCHRONOUS, CHECK, PG_BACKUP, PG_RESTORE, BACKUP, RESTORE = BLOCKS
+# The last has only commands, which `test_commands.py` parses.
+SYNCHRONOUS, CHECK, PG_BACKUP, PG_RESTORE, BACKUP, RESTORE, _ = BLOCKS
 
 
 async def run(block, folder, server=None):
