@@ -1,7 +1,17 @@
 """Tells the hosts of a new task on PostgreSQL, so that it need not wait for their next poll.
 
 The notice is sent after the caller's commit, and never in the caller's transaction. There it
-would forbid a two-phase commit, and a full queue of notices would make the commit fail.
+would forbid a two-phase commit, and a full queue of notices would make the commit fail. The
+notice costs one more round trip, and its errors are ignored.
+
+A task waits for the next poll in these cases:
+
+- It has a `run_after`, is a retry, or comes from a schedule.
+- Its queue has had another notice within `POLL`.
+- It is committed with autocommit turned off or in two phases, or the caller's role may not call
+  `pg_notify`.
+- The database is SQLite, or the host connects through a pooler such as PgBouncer.
+- The host has lost the connection on which it listens. It tries to reconnect once a second.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ Each entry is a scheduled job of `ClusterNode.once`, which decides when the job 
 host runs it. A run of the job only inserts a record. That record's id is made of the entry's name
 and the due time. So a repeated run inserts nothing, and the records of one entry are adjacent in
 the indexes.
+
+Each due time costs each host about five requests to the store. While an entry waits for its
+earlier record, it costs each host up to five a second, or about one a second if hundreds wait.
 """
 
 # ruff: noqa: S608 - only constants go into the SQL
