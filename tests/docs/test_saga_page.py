@@ -1,4 +1,4 @@
-"""The checkout, the trip, the parcel and the agent of "A saga" do what that page says."""
+"""The checkout, the trip, the parcel and the agent of "Sagas" do what that page says."""
 
 from __future__ import annotations
 

@@ -83,7 +83,7 @@ def test_the_class_in_each_example_matches_the_errors_of_the_manuals_client():
         for path in paths
         for name in re.findall(r"fails_on=([\w.]+)", path.read_text("utf-8"))
     }
-    assert {"a-saga.md", "failures.md"} <= {page for page, _ in named}
+    assert {"sagas.md", "failures.md"} <= {page for page, _ in named}
     errors = errors_of_httpx()
     for page, name in named:
         module = httpx if name.startswith("httpx.") else builtins

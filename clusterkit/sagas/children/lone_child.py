@@ -4,6 +4,9 @@ Say a payroll runs its transfers in a task group. If one is refused, the group c
 perhaps between debit and credit. Only a child's author knows whether it may stop there, and says
 so with `undo=True` or `undo=False`. A stuck parent cancels no child, so the children that an
 earlier release has started run to their ends.
+
+Each task of asyncio or trio that the method starts is other work, even if it is the only one. A
+`run.timeout` around the child is not. The rule applies only if both parent and child are sagas.
 """
 
 from __future__ import annotations

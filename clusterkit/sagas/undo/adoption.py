@@ -7,7 +7,8 @@ first, even if it is cancelled, and that stores the undo of each step.
 The run *adopts* the undos once the replay has reached every step that has acted, and comes to an
 unfinished step or wait. Only then does its record get the suffix `UNDOES`. If the run has to
 unwind before that, it gets stuck, and its former method can still finish it. So does a run that
-was stored with a cancel.
+was stored with a cancel. To end such a run without any undo, an operator runs `tasks cancel`, and
+once more if the run is still listed.
 """
 
 from __future__ import annotations

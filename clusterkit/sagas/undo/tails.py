@@ -6,7 +6,13 @@ has an undo. While a tail lasts, the final step has the note `runs_on`, and `Tas
 lists it.
 
 Where it is unclear whether a cancel may skip what follows a final step, the saga becomes stuck.
-That happens without any cancel, so that the first test shows it.
+That happens without any cancel, so that the first test shows it. Another final step may be the
+capture, or the next round of a loop. A child may capture, or bill for months. Other branches
+could put a cancel off for ever; one that was already in a step or wait is not affected. A saga
+that runs as a child does not become stuck, since its parent decides whether a cancel reaches it.
+
+The deadline of a `run.timeout` that begins in a tail does not wait, since it is meant to limit
+the steps in its block. A timeout whose block ends while its deadline waits ends normally.
 """
 
 from __future__ import annotations
