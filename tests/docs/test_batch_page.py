@@ -1,4 +1,4 @@
-"""The code of "Queue tasks and batches", saved and run as a reader does."""
+"""The code of "Background jobs", saved and run as a reader does."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.waiting import eventually
 from .checkouts import ROOT
 from .pages import LINK, blocks
 
-PAGE = ROOT / "docs" / "how-to" / "batches.md"
+PAGE = ROOT / "docs" / "guide" / "background-jobs.md"
 SAVED = [block for block in blocks(PAGE) if block.saved_as]
 LINKED = [
     PAGE.parent / link

@@ -104,6 +104,7 @@ PRINTED = {
     "renewals.py": "",
     "bank_crashes.py": "all seeds pass",
     "checkout_outage.py": "all seeds pass",
+    "export.py": "all seeds pass",
     "trip_cancels.py": "all seeds pass",
     "orders.py": "",
     "bank_day.py": """

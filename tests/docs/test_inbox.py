@@ -1,4 +1,4 @@
-"""The inbox of "A saga" strands no message, whenever that arrives."""
+"""The inbox of "Background jobs" strands no message, whenever that arrives."""
 
 import asyncio  # noqa: TID251 - the example runs on it
 from functools import partial

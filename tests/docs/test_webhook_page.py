@@ -13,7 +13,7 @@ import httpx
 import pytest
 import trio
 
-from clusterkit import Limit, TaskRunning, now
+from clusterkit import ActorRef, Limit, TaskRunning, now
 from clusterkit.durable.posts.post_poller import MAX_BACKLOG
 from clusterkit.sagas.queues import lines
 from clusterkit.testing import simulated
@@ -91,8 +91,7 @@ def test_the_page_shows_the_whole_service_in_under_100_lines():
 def test_the_page_states_the_bounds_of_a_line():
     text = PAGE.read_text("utf-8")
     assert f"When {lines.MAX_WAITING:,} runs wait, `start`" in text
-    queues = (ROOT / "docs/how-to/queues.md").read_text("utf-8")
-    assert f"add up to {MAX_BACKLOG:,}" in queues
+    assert f"add up to {MAX_BACKLOG:,}" in " ".join(ActorRef.post.__doc__.split())
 
 
 @once

@@ -7,6 +7,9 @@ has retried. Otherwise a step in which the queue's holder awaits a child is held
 
 Nothing else gives an error to the row of a started child. After a retry the row keeps that
 error, but is no longer held. That is the stored permission to overlap, until the child ends.
+
+If several children in one queue are part of deadlocks, they run one after the other. The other
+runs keep their order, and wait until those children and the queue's holder have all ended.
 """
 
 from __future__ import annotations

@@ -11,6 +11,9 @@ entity is loaded, or when the alarm of a waiting child fires.
 A cycle counts only if a second search finds the same waits. It is reported to the line with
 the oldest holder, so all hosts that see the cycle choose the same line. If the search from a
 held run finds no cycle, that is reported too, and ends the hold.
+
+A race of a child against a `sleep`, an `until` or another child does not count as a timeout,
+because a host cannot tell whether the other branch will cancel the child, or is only a heartbeat.
 """
 
 from __future__ import annotations

@@ -16,6 +16,10 @@ Pauses are read together with the other rows, so they need no statement of their
 must not be read by the statement that locks the limit. On PostgreSQL, that statement takes
 its snapshot before it waits for the lock, so it would miss a pause that the lock's previous
 holder has committed.
+
+While a backup or another long transaction is open, PostgreSQL cannot clean up dead rows. Each
+search then scans about one dead row for each urgent step that has run since that transaction
+began.
 """
 
 from __future__ import annotations
