@@ -11,6 +11,10 @@ suspect at a time. Each suspect that survives raises that bound by one. The boun
 one when no suspect is left.
 
     waiting ── `admit` ──► admitted ── `begin` ──► on trial ── progress, or `TRIAL` ──► free
+
+The rare try of held work could kill the host again, and a suspect with limited attempts could
+then give up. So that try waits until each such suspect on trial has survived. The host resets
+those suspects' counts of deaths, and only then tries the held work.
 """
 
 from __future__ import annotations
