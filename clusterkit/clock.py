@@ -38,6 +38,9 @@ def now() -> datetime:
     `datetime.now`, it follows `sim.skip` and `sim.set_clock`. The clocks of two nodes may
     differ, and the store's clock decides when a reminder is due. Like a real clock, a
     simulated node's clock advances between two readings, by at least a microsecond.
+
+    Under freezegun this function is frozen, while nodes, timeouts and reminders keep the
+    real time. To skip time, use the simulator.
     """
     clock = simulated_clock.get()
     return datetime.now(UTC) if clock is None else datetime.fromtimestamp(clock(), UTC)

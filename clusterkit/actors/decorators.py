@@ -161,6 +161,13 @@ def cast(
 
     A plain `def` is faster than an `async def`.
 
+    **Waiting casts can cause a deadlock.** Say that a handler with `concurrent=4` is
+    running four casts, and each waits until somebody calls the concurrent handler
+    `release`. If a fifth cast arrives first, the call of `release` waits behind it, and
+    no cast can ever finish. So if a handler unblocks or reports on other handlers, do not
+    make that handler concurrent. An actor's calls to itself overtake the waiting casts,
+    even through other actors on the same node, but not through another node.
+
     Args:
         function: The method. Its name is the name of the message, also called the **event**.
         concurrent: Run it concurrently with other handlers, as with `call`. With a number,

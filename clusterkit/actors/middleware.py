@@ -78,6 +78,39 @@ class Middleware:
     The first middleware in the list is the outermost. Middleware sees neither timers nor
     the messages of the node's own actors, whose names begin with `_`.
 
+    **Pass context along.** This middleware carries the id of a request from node to node.
+    A handler can also read the metadata as `self.caller.metadata`.
+
+        request_id = ContextVar("request_id", default="")
+
+        class RequestIds(Middleware):
+            def outgoing(self, message: Message) -> None:
+                message.metadata["request-id"] = request_id.get()
+
+            def incoming(self, message: Message) -> Iterator[None]:
+                token = request_id.set(message.metadata.get("request-id", ""))
+                try:
+                    yield  # the handler runs
+                finally:
+                    request_id.reset(token)
+
+    **Refuse messages.** If `incoming` raises `Rejected`, the caller gets that error. A
+    refused cast is dropped, and a refused post is set aside.
+
+        class Guard(Middleware):
+            def incoming(self, message: Message) -> None:
+                is_change = message.event in {"call", "cast", "remove"}
+                if message.actor == "command" and is_change:
+                    raise Rejected("tools may not do that here")
+                if message.actor == "payments" and message.role != "member":
+                    raise Rejected(f"{message.peer} may not use payments")
+
+    The commands of `cluster-cli` are calls to a built-in actor named `command`. If an
+    operator types `call payments refund`, that actor forwards it, and `payments` sees a
+    call from a member. So guard `command` on every node. A guard catches mistakes, but it
+    does not stop an attacker, because anyone with the cookie can choose any name and
+    role.
+
     **Entities.** An entity is loaded and started before `incoming` sees its first message.
     `incoming` also sees the internal calls `_locate`, before a stream, and `_remind`, for a
     reminder. `_locate` may also be a cast, which starts a moved entity. Do not refuse them.

@@ -39,6 +39,16 @@ class Stream:
     Bytes arrive in pieces of at most 32 KiB, however they were sent. Any other object
     is a message and arrives whole.
 
+    The caller sends its data, and then awaits `finish`, which returns the handler's
+    result:
+
+        async with files.stream(Files.write, "notes.txt") as upload:
+            await upload.send(b"some text")
+            size = await upload.finish()
+
+    For large data in both directions, send in one task and read in another. Otherwise
+    both buffers fill up, and the two ends wait for each other.
+
     One message may be larger than `stream_bytes`. All streams between two nodes together
     may exceed their buffers by 64 MiB; a stream that would exceed that ends with
     `StreamError`. So send large data as bytes. A node with hundreds of open streams gives

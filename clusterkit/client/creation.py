@@ -37,7 +37,8 @@ async def create_client(
     A client has no listener, no actors and no place in the ring, so it can come and go
     without a change for the members. It stays connected to one of the given nodes, and
     switches to another of them when that node goes away. An actor on another node is called
-    directly, at the address that the actor's node advertises.
+    directly, at the address that the actor's node advertises. So a client must be able to
+    reach all members, not only those in `nodes`.
 
     If no node can be reached, the block begins after `down_after` all the same. The
     client goes on trying, and calls raise `NodeDown` meanwhile.
@@ -47,6 +48,11 @@ async def create_client(
     if they are equally large. A client does not use a node that was removed from its ring,
     unless each other node in `nodes` was removed too, or is alone and hosts nothing. Calls
     to `actor@node` still reach a removed node.
+
+    A node that shuts down cannot return casts to a client that has closed. It handles
+    those casts, and reports the ones for which it has no time as `Dropped`. So let a
+    script call the actor after its last cast, with a timeout that covers the backlog.
+    That call runs after the casts have begun.
 
     Args:
         name: Name of the client, for the nodes' logs. Several may have the same. It

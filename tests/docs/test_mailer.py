@@ -1,10 +1,12 @@
-"""The mailer of "Keep it running" loses only the mails that crash it."""
+"""The mailer in the docstring of `GenServer` loses only the mails that crash it."""
 
 import pytest
 import trio
 
-from clusterkit import GenServer, Rejected, call
+from clusterkit import GenServer, Rejected, call, cast
 from clusterkit.testing import simulated
+
+from .docstrings import example
 
 
 class Smtp(GenServer):
@@ -20,8 +22,10 @@ class Smtp(GenServer):
 
 @pytest.mark.parametrize("gap", [1, 0], ids=["a second apart", "at once"])
 @simulated(seeds=[0])
-async def test_bad_addresses_cost_no_good_mail(sim, load, gap):
-    cls, sent = load("how-to/keep-it-running.md", "class Mailer").Mailer, []
+async def test_bad_addresses_cost_no_good_mail(sim, gap):
+    names = {"GenServer": GenServer, "cast": cast, "__name__": __name__}
+    exec(example(GenServer, 1), names)
+    cls, sent = names["Mailer"], []
     node = await sim.start("app")
     relay = await sim.start("relay", seeds=["app@app:7022"])
     await relay.start("smtp", Smtp, sent)

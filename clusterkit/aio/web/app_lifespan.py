@@ -53,6 +53,32 @@ def _with_signatures_of(
             async with web.lifespan("one", entities=[partial(Cart, pool)])(app) as state:
                 yield state
 
+        Open that `pool` first, so that the actors can still use it during the shutdown.
+        Views without `async` run in threads, so they make their calls through
+        `node.blocking`.
+
+        **Several processes.** uvicorn's `--workers` gives all processes the same
+        settings. That suits clients. It also suits hosts that find each other in their
+        store, with the name `web-{host}-{random}` and `port=0`. Those are the hosts of a
+        class with a durable task, of a `StatefulEntity`, or of an `Entity` with `dump`.
+        On several machines, also pass `host="0.0.0.0"`, and let the machines reach each
+        other on all ports. Any other host needs a name, a port and seeds of its own.
+
+        **uvicorn under overload.** If your handlers compute a lot, run uvicorn with
+        `--loop asyncio`. A busy uvloop accepts new connections slowly, so they queue
+        where the node cannot refuse them, and the answers come too late.
+        `--limit-concurrency` does not help there, and a proxy that keeps its connections
+        open helps only under mild overload. A short `--backlog` does help. But then the
+        clients that are not served get no 503, so they wait for their own timeouts.
+
+        **A browser that goes away** does not cancel its view under uvicorn. To end a long
+        call, run it as an asyncio task, and cancel that task when
+        `request.is_disconnected()` returns true.
+
+        **Locks.** Write a dependency that takes a lock with `async def`. With a plain
+        `def`, each waiting request occupies a thread, and the view cannot re-enter the
+        lock.
+
         Args:
             args: The arguments of `aio.create_client` if there is the option `nodes`,
                 and otherwise those of `aio.create_cluster`.

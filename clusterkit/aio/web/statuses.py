@@ -201,4 +201,11 @@ messages of other errors name nodes and addresses, so they go to the log as
 `request_failed`.
 
 To answer an error yourself, write `web.ERRORS | {CallTimeout: too_slow}`.
+
+The refusals of an overloaded actor are not logged as `request_failed`. Import a subclass
+of `Rejected` in the web process, too, or its `http_status` does not apply.
+
+In a 422 from clusterkit, `detail` is a string, while in FastAPI's own it is a list. The
+OpenAPI schema describes both forms only after `lifespan` has started. So generate a
+client from the schema of the running application.
 """

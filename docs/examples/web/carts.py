@@ -6,7 +6,7 @@ psql $DATABASE -c "create table prices as select 'tea' as item, 3 as price"
 CLUSTERKIT_NAME=one uvicorn carts:app
 
 Each process is a node with a name and port of its own, so do not use `--workers`.
-For more processes, see "Several processes and machines" in how-to/web-frameworks.md.
+For more processes, see "Several processes" in the docstring of `web.lifespan`.
 """
 
 import asyncio

@@ -11,7 +11,7 @@ SLACK, SLOWER = 0.25, 1.1
 
 SLOW_START = 2
 """Further seconds for the next burst of a handler that was costly under overload.
-`docs/how-to/backpressure.md` states that limit."""
+`docs/reference/delivery.md` states that limit."""
 
 ORDERS = 3
 """A scene counts as late only if it is late in so many orders of tasks, since a job can just miss
