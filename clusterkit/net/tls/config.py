@@ -38,9 +38,7 @@ class Tls:
     fault. "Its certificate is refused" means that this end rejects the other's certificate.
     "It refuses TLS with this end" means the reverse.
 
-    TLS adds one round trip to a new connection. On a machine with two CPUs, a connection
-    took 15 ms of CPU time instead of 7 ms, for both ends together. Many concurrent calls
-    and casts showed no measurable difference.
+    TLS adds one round trip to a new connection, and the CPU time of its handshake.
 
     A stolen private key works from any machine. Even with `hostnames`, the accepting node
     does not check the address of the side that connects. Neither side compares a node's
