@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from .checkouts import Checkout
 
 STEP = re.compile(rf"{FENCE.pattern}|<!-- test: (.*?) -->", FENCE.flags)
-PORTS = (7022, 7023, 8000)
+PORTS = (7022, 7023, 7024, 8000)
 """What the pages use; replaced, as they may be in use here."""
 RUN = re.compile(r"(?:bin/)?cluster-cli run (\w+) .*")
 PROMPT = re.compile(r"(?:bin/)?cluster-cli( -p \d+)?")
@@ -101,7 +101,7 @@ class Follower:
 
     def with_ports(self, text: str) -> str:
         """Return a text with this newcomer's ports in place of those of the pages."""
-        return re.sub(r"\b(702[23]|8000)\b", lambda match: self._ports[match[0]], text)
+        return re.sub(r"\b(702[234]|8000)\b", lambda match: self._ports[match[0]], text)
 
     def _type(self, command: str) -> None:
         self._command, node = command, RUN.fullmatch(command)
