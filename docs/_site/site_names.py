@@ -36,7 +36,7 @@ OVERVIEWS: Final = (API, f"{API}-more")
 """The manual's names, and the others. Each lists its parts, which are in `api/`."""
 
 LINKED_CODE: Final = (
-    *("docs/tutorial/", "docs/how-to/", API),
+    *("docs/guide/", "docs/how-to/", API),
     *("docs/reference/configuration", "docs/reference/errors"),
     "docs/reference/fronts",
 )

@@ -165,7 +165,8 @@ CRASH = {"counter.py", "supervisor.py", "outage.py"}
 """Examples in which actors crash, to show what happens then. The log is on stderr."""
 
 IMPORTED = {"bank.py", "checkout.py", "inbox.py", "parcel.py", "trip.py", "webhooks.py"}
-"""These only define classes. Other examples and tests run them."""
+IMPORTED |= {"two_nodes.py"}
+"""These only define classes or tests. Other examples and tests run them."""
 
 PROGRAMS = sorted(p for p in EXAMPLES.glob("*.py") if p.name not in IMPORTED)
 

@@ -1,9 +1,10 @@
-"""The tutorial, the page on plain actors and the README work in an empty folder."""
+"""The first pages of the guide, and the README, work in an empty folder."""
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -23,10 +24,9 @@ from .pages import blocks
 pytestmark = pytest.mark.timeout(300)
 
 README = ROOT / "README.md"
-STEPS = [
-    page.read_text(encoding="utf-8")
-    for page in sorted((ROOT / "docs" / "tutorial").glob("*.md"))
-]
+DOCS = ROOT / "docs"
+ON_ACTORS = ["genserver", "prompt", "create-cluster", "when-actors-fail", "services"]
+ON_ENTITIES = ["entities", "durable-entities", "posts-and-reminders"]
 
 
 @pytest.fixture
@@ -86,16 +86,37 @@ def test_the_hosts_of_the_readme_meet_through_their_store(reader):
 @pytest.mark.parametrize(
     "reader", [{"PYTEST_PLUGINS": "pytest_trio.plugin"}], indirect=True
 )
-def test_plain_actors_run_in_three_processes_and_a_test(reader):
-    reader.follow((ROOT / "docs/how-to/plain-actors.md").read_text(encoding="utf-8"))
+def test_plain_actors_run_on_two_nodes_under_pytest_trio(reader, tmp_path):
+    for name in ("counter.py", "two_nodes.py"):
+        shutil.copy(DOCS / "examples" / name, tmp_path)
+    reader.follow("```sh\npython -m pytest -q two_nodes.py\n```")
+    reader.follow("```text\n1 passed…\n```")
 
 
-@pytest.mark.timeout(360)
+def follow_guide(reader, names):
+    for name in names:
+        reader.follow((DOCS / "guide" / f"{name}.md").read_text(encoding="utf-8"))
+
+
+def check_types(folder):
+    options = ["--strict", "--follow-imports=silent", "--no-error-summary"]
+    options += ["--config-file=", f"--cache-dir={ROOT / '.mypy_cache' / 'docs'}"]
+    run = run_python("-m", "mypy", *options, *folder.glob("*.py"))
+    assert (run.stdout, run.stderr) == ("", "")
+
+
+@pytest.mark.timeout(600)
 def test_the_tutorial_ends_with_typed_code_and_a_live_page(reader, tmp_path):
     if PROGRAM is None and not os.environ.get("CI"):
         pytest.skip("needs Chromium: apt-get install chromium")
-    for step in STEPS:
-        reader.follow(step)
+    follow_guide(reader, ON_ACTORS)
+    check_types(tmp_path)
+    for name in ("crash.py", "canteen.py"):  # they need the poll to be a `GenServer`
+        (tmp_path / name).unlink()
+    follow_guide(reader, ON_ENTITIES)
+    feeds = (DOCS / "how-to" / "feeds.md").read_text(encoding="utf-8")
+    with_polls, _ = feeds.split("## Beyond the polls")
+    reader.follow(with_polls)
 
     with chromium() as browser:
         first, second = tabs = [browser.new_page(), browser.new_page()]
@@ -125,7 +146,4 @@ def test_the_tutorial_ends_with_typed_code_and_a_live_page(reader, tmp_path):
             expect(tab.locator("button")).to_have_text(["2", "2"])
             expect(tab.get_by_role("status")).to_be_empty()
 
-    options = ["--strict", "--follow-imports=silent", "--no-error-summary"]
-    options += ["--config-file=", f"--cache-dir={ROOT / '.mypy_cache' / 'docs'}"]
-    run = run_python("-m", "mypy", *options, *tmp_path.glob("*.py"))
-    assert (run.stdout, run.stderr) == ("", "")
+    check_types(tmp_path)
