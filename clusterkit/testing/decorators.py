@@ -92,9 +92,50 @@ def simulated(
     The variable `SIMULATED_SEEDS` overrides the seeds: `SIMULATED_SEEDS=7`, or
     `SIMULATED_SEEDS=0-9999` for a long search.
 
-    Each node gets an asyncio loop in virtual time, for its actors on asyncio and for
-    `aio.run`. There, a socket, a DNS lookup, a subprocess, a signal handler or a new thread
-    raises `ConfigError`. The page "The simulator" has the other differences.
+    The test runs on trio; `clusterkit.testing.aio` has this decorator for asyncio. Either
+    kind of test can run either kind of actor. A test on trio can run an asyncio function
+    with `aio.run`. That function can call actors through their references, but cannot use
+    the methods of `sim` or of a node.
+
+    **What differs from a real node.** Simulated nodes run the same code as real nodes. Only
+    sockets, clocks, disks and random numbers are replaced.
+
+    - Messages within a node are encoded, so a test finds values that cannot be sent.
+    - A handler fails if it leaves a changed constant in a typed state, such as a module's
+      default list that it has assigned and then appended to. The same holds for an object
+      that has changed since another entity put it into its state.
+    - Each call of a durable entity fails if it is read-only and changes the state, or if an
+      attribute is a part of the state. A real node checks only a sample of the calls.
+    - A saga restarts after each step, unless that would lose work that exists only in
+      memory. So it does not restart while it runs another step, uses a lock or has a timer
+      of its loop. Nor does it after it has changed the state or waited outside of steps.
+      To test a restart at those points, crash the node.
+    - Only waiting takes time, although a node's `clusterkit.now()` advances by a microsecond
+      between two readings. Nothing runs in parallel.
+    - `time.time()`, `datetime.now()` and `uuid4()` stay real. Nor does the seed determine
+      the run key of a post that you write in your own SQL transaction.
+    - All nodes share globals and class attributes, which survive a crash.
+    - Each store is SQLite in memory, even with a PostgreSQL URL. It has no permissions, no
+      connection pooler and no limit on connections.
+
+    **The asyncio loops.** Each node gets an asyncio loop in virtual time, for its actors on
+    asyncio and for `aio.run`.
+
+    - A socket, a DNS lookup, a subprocess, a signal handler or a new thread raises
+      `ConfigError`. If your actor catches the error, it still appears as a note on the
+      test's failure, or as a warning.
+    - `asyncio.to_thread` and `run_in_executor` run their function directly, without a
+      thread. So the function must not wait for anything that runs on the loop.
+    - `anyio.to_thread.run_sync` can reuse an idle thread from an earlier test. The work then
+      runs, but the loop refuses its result, so the actor keeps waiting. Use
+      `asyncio.to_thread` instead.
+    - If a task raises an exception that nobody retrieves, the test fails at its end. But if
+      the node crashed while code still referred to that task, the exception is only logged.
+    - An asyncio lock, queue or future belongs to one loop. So if several nodes share a fake
+      service, or the fake outlives a node's restart, keep only ordinary data in it.
+    - `loop.time()` is `sim.now`, which `sim.set_clock` and `sim.skip` do not move ahead.
+    - `sim.pause` pauses the node's loop, too. `sim.stop` cancels the remaining tasks after
+      the node has shut down, and gives them a few seconds to finish.
 
     Args:
         test: The test, or a method. Leave it out if you pass other arguments, as in the

@@ -1,6 +1,8 @@
 """Shows the mistakes that a simulation's nodes log as Python warnings, too.
 
-pytest hides the log of a test that passes, but lists its warnings.
+pytest hides the log of a test that passes, but lists its warnings. `-W error` does not turn
+these into errors. Only a `pytest.warns` around the simulation can, since it repeats the
+warnings that it does not expect.
 """
 
 from __future__ import annotations

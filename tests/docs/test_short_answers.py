@@ -12,7 +12,7 @@ from tests.waiting import eventually
 from .checkouts import ROOT
 
 ENTITIES, REMINDERS = "examples/lobby.py", "examples/renewals.py"
-TESTING = "how-to/test-your-actors.md"
+TESTING = "guide/testing.md"
 once = simulated(seeds=[0])
 
 

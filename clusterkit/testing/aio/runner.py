@@ -42,7 +42,12 @@ def simulated(
             await asyncio.gather(node.call("counter", "add", 1), asyncio.sleep(60))
 
     The test gets an `AioSimulation` as its parameter `sim`. Seeds, fixtures and failures
-    work as with `clusterkit.testing.simulated`.
+    work as with `clusterkit.testing.simulated`, which also lists what differs from a real
+    node.
+
+    The test has a loop of its own, which no crash or pause affects. Any of its tasks can use
+    `sim` and the nodes. A function that the test gives to a node, as to `channels.join`,
+    runs in the test's loop.
 
     Args:
         test: The test, or a method. Leave it out if you pass other arguments.
