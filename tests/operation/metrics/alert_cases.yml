@@ -1,5 +1,6 @@
 # For `promtool test rules`: each alert is silent while all is well, and then fires.
-rule_files: [../../../docs/examples/monitoring/alerts.yml]
+# `test_prometheus.py` copies the rules beside this file, without their remedies.
+rule_files: [alerts.yml]
 tests:
   - interval: 1m
     input_series:

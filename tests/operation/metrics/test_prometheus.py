@@ -48,10 +48,15 @@ def queries():
         yield rule.rsplit(" ", 2)[0]
 
 
-def test_each_alert_fires_when_it_should():
+def test_each_alert_has_a_remedy_and_fires_when_it_should(tmp_path):
     alerts = set(re.findall(r"alert: (\w+)", ALERTS.read_text()))
     assert alerts == set(re.findall(r"alertname: (\w+)", CASES.read_text()))
-    subprocess.run([program("promtool"), "test", "rules", CASES], check=True)
+    # promtool compares all annotations, so the cases would have to repeat each remedy.
+    rules, remedies = re.subn(r" +remedy: .+\n", "", ALERTS.read_text())
+    assert remedies == len(alerts)
+    (tmp_path / "alerts.yml").write_text(rules)
+    cases = shutil.copy(CASES, tmp_path)
+    subprocess.run([program("promtool"), "test", "rules", cases], check=True)
 
 
 def evaluate(folder, tests):

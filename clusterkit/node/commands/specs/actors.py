@@ -88,7 +88,15 @@ ON_ACTORS: Final = {
             "Replace an actor's instance, even if a handler hangs.",
             "has restarted",
             "Running handlers get one second to return. Waiting calls fail, and the new "
-            "instance gets the waiting casts. A paused actor stays paused. The command "
+            "instance gets the waiting casts. An interrupted message is not repeated, and the "
+            "log shows it as a crash by `Interrupted`. `terminate` is interrupted after "
+            "`drain_timeout`. The restart does not count towards `intensity`, but a "
+            "supervisor's strategy applies, so siblings may restart. On trio, it cannot "
+            "interrupt a handler that catches its cancellation, or waits for a thread that it "
+            "may not abandon. On asyncio, a handler that keeps swallowing its cancellation is "
+            "left running beside the new instance. To bring back a supervisor's stopped child, "
+            "restart the supervisor. For an entity, use `entity end`. "
+            "A paused actor stays paused. The command "
             f"waits until `init` has returned. {_WAITS}",
             waits=True,
         ),

@@ -1,4 +1,17 @@
-"""`StepChart`: lays out the steps of one task on a time axis."""
+"""`StepChart`: lays out the steps of one task on a time axis.
+
+Each step is a bar, with red marks for its latest failed tries. The bar of a cancelled step ends
+at its cancellation. This *timeline* does not show everything:
+
+- A very large result is left out. So is the result of a local function, a lambda or a
+  condition of `run.until`, because it could contain secrets.
+- The arguments of a step are not stored, except for those that its undo will get.
+- The first try of a step is not stored while it runs. If a cancel interrupts that try, the step
+  appears once the task has ended. It is missing if the entity has left its host's memory in
+  between, as it may during long undos.
+- A task that has ended keeps its last steps, but not their results. It keeps its own result if
+  it is public.
+"""
 
 from __future__ import annotations
 
