@@ -40,7 +40,11 @@ class Metrics(Middleware):
 
     - `outcome` of a handler: `error`, `rejected` or `cancelled`.
     - `outcome` of a task: `done`, `cancelled`, `failed`, or `cut` if a move, stop or crash
-      has interrupted it.
+      has interrupted it. A saga that begins to undo its steps also counts once as `cut`.
+    - `outcome` of a step: `done`, `rejected`, `failed` or `timed_out`.
+    - `state` of `tasks_stuck`: `stuck` or `held`.
+    - `reason` of a refused message: `overload` if it could not have been answered in time.
+    - `certificate`: `own`, or `ca` for the CA certificate in the chain that expires first.
     - `event`: the handler's name. It is `_unknown` for an event without a handler, and
       `_inspect` for requests such as `show` and `find`. `_result` is for `ref.result`, whose
       requests wait for up to 20 seconds.
@@ -54,6 +58,19 @@ class Metrics(Middleware):
     the sum of such a handler are estimates. They scatter widely if a few messages are much
     slower than the rest, and a failed message may be recorded as having taken no time. A
     handler's time ends when it returns, even if it answers with `later()`.
+
+    No label holds the key of an entity or the name of a step. Some metrics count in their own way:
+
+    - `host_waits` has a host's own waits, for up to three peers. It also has a series without
+      `peer` and `cause`, which is always 0.
+    - `reminders_held` may miss the reminders of a host that has left, for up to 15 minutes.
+    - `tasks_queued` has all due tasks of a queue of Django that is behind, on each host.
+    - `tasks_in_line` is counted about twice a minute, up to 100,000. It leaves out children,
+      and needs the index `ck_task_line`.
+    - `tasks_stuck` is updated late if many steps are failing.
+    - `step_stuck_retries_total` also counts a try that leaves its step held.
+    - An idle limit has no series, even if it is paused. Of very many limits, only the longest
+      and the slowest queues are reported. Paused steps count as waiting, but not as stalled.
 
     A cluster over HTTP has only `members`, `node_info` and `node_ready`.
 

@@ -92,7 +92,10 @@ class Tracing(Middleware):
     `error.type`. It ends before the commit of the result.
 
     The start of a child has a span such as `child Batch.send_all`. The child's steps and
-    children lie below that span, also after a restart.
+    children lie below that span, also after a restart. The shared trace is usually that of
+    the request that started the parent. It is a new trace if the parent was unloaded from
+    memory before it started its first child. Baggage and `tracestate` are not stored. Waits
+    have no span, and neither has a step that only returns its stored result in a replay.
 
     The span of a secret handler or task has the type and the frames of an error, but not its
     text. A sender cannot know which handlers are secret. So no span has the text of an error

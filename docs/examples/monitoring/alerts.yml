@@ -60,6 +60,8 @@ groups:
           remedy: "Read actor_crashed in the node's log, and mend the code or roll back."
       # `increase` misses what happened before the first scrape. So the second line takes a new
       # series for 0, and the third a new process, which may count as far as the one before.
+      # That works only for nodes on Linux, and may report an old event again after ten minutes
+      # without a scrape.
       - alert: ClusterkitActorGivenUp
         expr: |
           increase(clusterkit_actors_given_up_total[10m]) > 0
@@ -197,6 +199,7 @@ groups:
           remedy: "If the same holders appear each time, their functions hang. Cancel their tasks, and give the step a timeout. 'Failures of stored work' in the manual has the other causes."
       # Set `for` above your longest deliberate pause. The range bridges a restart of all hosts.
       # Paused keys do not count, since a program may pause a customer's key for good.
+      # If only operators pause your keys, copy this rule for clusterkit_limit_paused_keys.
       - alert: ClusterkitLimitPaused
         expr: max by (job, limit) (max_over_time(clusterkit_limit_paused[10m])) > 0
         for: 2h

@@ -295,7 +295,7 @@ async def test_a_timeline_has_times(sim, options, monkeypatch):
 
 
 def test_the_manual_defines_each_state():
-    page = Path(__file__).parents[3] / "docs/how-to/task-states.md"
+    page = Path(__file__).parents[3] / "docs/how-to/repair-an-entity.md"
     table = page.read_text().partition("| state | of |")[2].partition("\n\n")[0]
     rows = re.findall(r"^\| `(\w+)` \| ([^|]+)", table, re.MULTILINE)
     for of, states in {
