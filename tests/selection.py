@@ -60,7 +60,7 @@ TRIED_FIRST = (
     "tests/operation/cli/test_repl_pty.py",
     "tests/operation/cli/test_terminal_restored.py",
 )
-"""These tests count likewise, because a visitor begins with the tutorial, a web framework or
+"""These tests count likewise, because a visitor begins with the guide, a web framework or
 the prompt. They start real processes, so none of their cases is quick."""
 
 

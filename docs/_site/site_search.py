@@ -17,33 +17,33 @@ if TYPE_CHECKING:
     from sphinx.environment import BuildEnvironment
 
 SECTIONS: Final = {
-    "a-saga#a-saga": ["sagas", "workflows", "compensation"],
-    "a-saga#wait": ["webhooks", "approvals"],
-    "a-saga#when-a-step-fails": ["retry", "retries", "backoff"],
-    "deploy-a-change#raise-the-version": ["migrations"],
-    "find-entities#a-page-of-open-orders": ["pagination", "paginate"],
-    "from-celery#from-celery-in-django": ["task queues", "Django", "Celery"],
-    "only-one-at-a-time#write-a-schedule": ["cron"],
-    "reminders#set-cancel-and-list": ["cron"],
-    "repair-an-entity#erase-the-customer": ["GDPR", "erasure"],
-    "sqlalchemy-and-django#from-your-transaction-to-an-entity": [
+    "guide/change-your-code#raise-the-version": ["migrations"],
+    "guide/durable-entities#serve-it": ["idempotency keys"],
+    "guide/posts-and-reminders#reminders": ["cron"],
+    "guide/sagas#sagas": ["sagas", "workflows", "compensation"],
+    "guide/sagas#wait-for-a-webhook-or-a-person": ["webhooks", "approvals"],
+    "guide/sagas#when-something-fails": ["retry", "retries", "backoff"],
+    "how-to/find-entities#a-page-of-open-orders": ["pagination", "paginate"],
+    "how-to/from-celery#from-celery-in-django": ["task queues", "Django", "Celery"],
+    "how-to/only-one-at-a-time#run-a-job-on-one-node": ["cron"],
+    "how-to/repair-an-entity#erase-the-customer": ["GDPR", "erasure"],
+    "how-to/sqlalchemy-and-django#from-your-transaction-to-an-entity": [
         "outbox",
         "transactional outbox",
     ],
-    "store#migrations": ["Alembic", "migrations"],
-    "web-frameworks#a-request-that-takes-effect-once": ["idempotency keys"],
-    "webhooks#deliver-webhooks-from-a-queue": ["webhooks", "job queues"],
-    "webhooks#urgent-events": ["priority", "priorities"],
+    "how-to/store#migrations": ["Alembic", "migrations"],
+    "how-to/webhooks#deliver-webhooks-from-a-queue": ["webhooks", "job queues"],
+    "how-to/webhooks#urgent-events": ["priority", "priorities"],
 }
-"""The words for each section of the how-to pages. A query finds a word if it is at least
-half of that word, so a plural also stands for its singular."""
+"""The words for sections of the guide and the recipes. A query finds a word if it is at
+least half of that word, so a plural also stands for its singular."""
 
 log = logging.getLogger(__name__)
 
 
 def anchors(env: BuildEnvironment, docname: str) -> dict[str, str]:
     """Return the anchors of a page's sections, by their names in `SECTIONS`."""
-    page = docname.removeprefix("docs/how-to/")
+    page = docname.removeprefix("docs/")
     headings = env.metadata.get(docname, {}).get("myst_slugs", {})
     return {f"{page}#{slug}": anchor for slug, (_, anchor, _) in headings.items()}
 

@@ -195,7 +195,7 @@ def test_the_root_leads_to_the_index_and_on_to_an_example(tab):
 
 
 def test_the_dockerfile_is_shown(tab):
-    tab.goto("/docs/how-to/develop.html")
+    tab.goto("/docs/how-to/web-frameworks.html")
     tab.locator("article").get_by_role("link", name="Dockerfile").first.click()
     expect(tab.locator("article pre")).to_contain_text("FROM")
 
@@ -203,40 +203,50 @@ def test_the_dockerfile_is_shown(tab):
 @pytest.mark.parametrize(
     ("query", "page"),
     [
-        ("TestClient", "test-your-actors"),
-        ("dependency injection", "develop"),
-        ("expire", "reminders"),
+        ("TestClient", "guide/testing"),
+        ("dependency injection", "reference/settings"),
+        ("expire", "guide/posts-and-reminders"),
     ],
 )
 def test_search_knows_the_words_of_newcomers(tab, query, page):
     tab.goto(f"/search.html?q={query}")
-    expect(
-        tab.locator(f"ul.search a[href*='how-to/{page}.html']").first
-    ).to_be_visible()
+    expect(tab.locator(f"ul.search a[href*='{page}.html']").first).to_be_visible()
 
 
 @pytest.mark.parametrize(
     ("query", "sections"),
     [
-        ("alembic", "store#migrations"),
-        ("task queue", "from-celery#from-celery-in-django"),
-        ("Django", "from-celery#from-celery-in-django"),
-        ("Celery", "from-celery#from-celery-in-django"),
-        ("saga", "a-saga#a-saga"),
-        ("webhook", "a-saga#wait webhooks#deliver-webhooks-from-a-queue"),
-        ("webhooks", "a-saga#wait webhooks#deliver-webhooks-from-a-queue"),
-        ("approval", "a-saga#wait"),
-        ("retry", "a-saga#when-a-step-fails"),
-        ("GDPR", "repair-an-entity#erase-the-customer"),
-        ("pagination", "find-entities#a-page-of-open-orders"),
-        ("outbox", "sqlalchemy-and-django#from-your-transaction-to-an-entity"),
-        ("idempotency", "web-frameworks#a-request-that-takes-effect-once"),
-        ("cron", "only-one-at-a-time#write-a-schedule reminders#set-cancel-and-list"),
-        ("migration", "deploy-a-change#raise-the-version store#migrations"),
+        ("alembic", "how-to/store#migrations"),
+        ("task queue", "how-to/from-celery#from-celery-in-django"),
+        ("Django", "how-to/from-celery#from-celery-in-django"),
+        ("Celery", "how-to/from-celery#from-celery-in-django"),
+        ("saga", "guide/sagas#sagas"),
+        (
+            "webhook",
+            "guide/sagas#wait-for-a-webhook-or-a-person how-to/webhooks#deliver-webhooks-from-a-queue",
+        ),
+        (
+            "webhooks",
+            "guide/sagas#wait-for-a-webhook-or-a-person how-to/webhooks#deliver-webhooks-from-a-queue",
+        ),
+        ("approval", "guide/sagas#wait-for-a-webhook-or-a-person"),
+        ("retry", "guide/sagas#when-something-fails"),
+        ("GDPR", "how-to/repair-an-entity#erase-the-customer"),
+        ("pagination", "how-to/find-entities#a-page-of-open-orders"),
+        ("outbox", "how-to/sqlalchemy-and-django#from-your-transaction-to-an-entity"),
+        ("idempotency", "guide/durable-entities#serve-it"),
+        (
+            "cron",
+            "how-to/only-one-at-a-time#run-a-job-on-one-node guide/posts-and-reminders#reminders",
+        ),
+        (
+            "migration",
+            "guide/change-your-code#raise-the-version how-to/store#migrations",
+        ),
     ],
 )
 def test_search_begins_with_the_sections_for_a_task(tab, query, sections):
-    wanted = {f"docs/how-to/{s.replace('#', '.html#')}" for s in sections.split()}
+    wanted = {f"docs/{s.replace('#', '.html#')}" for s in sections.split()}
     tab.goto(f"/search.html?q={query}")
     links = tab.locator("ul.search > li > a")
     found = [links.nth(n).get_attribute("href") for n in range(len(wanted))]
