@@ -102,6 +102,10 @@ class Log(Generic[T]):
     the class declares a new log instead, that looks like a rename, and the entity does not
     load. To retire a log, trim all its entries first.
 
+    If `init` appends to the log of a new or deleted key, such as a greeting, the entry is
+    stored only with a later message. Until then, `ActorRef.read` and the snapshots of feeds
+    do not show it.
+
     If `init` moves a list from the state into a log, do that at its top, so that `entity
     check` reaches the move and finds the entities that would fail to start. Each entry gets
     the time of the move. A list that exceeds the limits of `BoundLog.append` needs several

@@ -3,9 +3,6 @@
 Django keeps them in asgiref's `Local`s, which are context variables. From 3.12 on, asgiref
 hides their values from any thread to which it has not moved them itself. So a copy of the
 context is not enough.
-
-The function of `ExactlyOnce` and the outgoing side of middleware get these values from
-their caller. The handler that receives a message does not get them.
 """
 
 from __future__ import annotations

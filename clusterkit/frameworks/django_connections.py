@@ -11,8 +11,7 @@ That is because handlers share asgiref's thread, and one of them may be in the m
 `releasing`.
 
 A pool is never closed, and a connection does not return to it if the function leaves a
-transaction or a cursor open. After a restart of the database, one query on each connection
-may fail.
+transaction or a cursor open.
 """
 
 from __future__ import annotations

@@ -95,7 +95,7 @@ class Coordination:
         """Return a semaphore among all nodes with this store; `async with` takes a slot.
 
         It exists while it is in use. A task holds at most one slot. For the other
-        arguments, the lease and the errors, see `lock`.
+        arguments, the lease and the errors, see `lock`. In a saga, use a `Limit` instead.
 
         Args:
             name: As for `lock`. A lock of the same name is unrelated.

@@ -81,11 +81,7 @@ def overdue_work(
 
 
 def forgotten(key: str, keep: float) -> ConfigError:
-    """Return the error for work that is so old that `ExactlyOnce` may have forgotten its id.
-
-    On PostgreSQL, a result whose JSON has a backslash needs `convert_to('…', 'UTF8')` in the
-    first statement.
-    """
+    """Return the error for work that is so old that `ExactlyOnce` may have forgotten its id."""
     insert, quoted = "insert into ck_once values", key.replace("'", "''")
     return ConfigError(
         f"ExactlyOnce may have run this id more than keep={keep:g} s ago, and forgotten "

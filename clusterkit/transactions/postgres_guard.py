@@ -2,9 +2,6 @@
 
 That function must not end the transaction. It may change the role or the `search_path`, but
 those must not apply to `ck_once`.
-
-The guard against early commits is an open cursor, which makes `COPY FREEZE` fail. A
-function that needs that command can send `CLOSE ALL` first, which removes the guard.
 """
 
 from __future__ import annotations

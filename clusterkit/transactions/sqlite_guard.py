@@ -3,9 +3,6 @@
 Python offers no commit hook, so the guard is an *authorizer*: a callback that SQLite asks as it
 compiles a statement. A connection has only one, and nothing returns it. But the garbage
 collector can list it, so the guard finds the application's own, consults it, and puts it back.
-
-If the function itself calls `set_authorizer`, a commit on the driver goes undetected. An
-authorizer that is set on the connection beforehand stays in force.
 """
 
 from __future__ import annotations

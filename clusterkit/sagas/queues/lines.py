@@ -13,8 +13,8 @@ waits behind a child. These records are parked while they wait; see `task_queues
 Before a turn reads a line from the store, it waits until the earlier turns have committed.
 It finds its own uncommitted changes in `turn.rows`.
 
-A waiting run does not count as running under its key. If it is cancelled, or its entity is
-deleted, its result is `Cancelled`. A run that the task's hook starts joins the end of the line.
+If a waiting run is cancelled, or its entity is deleted, its result is `Cancelled`. A run that the
+task's hook starts joins the end of the line.
 """
 
 from __future__ import annotations
