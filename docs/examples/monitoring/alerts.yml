@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer."
-          remedy: "Check that the process runs, and that Prometheus reaches its HTTP port. A mounted /metrics answers 401 without public=True."
+          remedy: "Check that the process runs, and that Prometheus reaches its HTTP port. /metrics answers 501 without the extra metrics, and a mounted one answers 401 without public=True."
       - alert: ClusterkitNodeNotReady
         expr: clusterkit_node_ready == 0
         for: 10m
@@ -36,14 +36,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The event loop of {{ $labels.node }} does not answer."
-          remedy: "Look for loop_held in the node's log; its fields say why. Restart the process if the loop stays blocked."
+          remedy: "The node logs loop_held, with the cause, only once its loop runs again. If the loop stays blocked, take the process's stack, as with py-spy dump. Then kill the process, and start it again."
       - alert: ClusterkitHandlerStuck
         expr: clusterkit_handlers_stuck > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A handler of {{ $labels.class }} hangs on {{ $labels.node }}; see handler_stuck in the log."
-          remedy: "cluster-cli show prints the line where the handler waits. Free an actor with cluster-cli restart, and an entity with cluster-cli entity end. Give the handler a time_limit."
+          remedy: "cluster-cli show NAME prints the line where the handler waits. Free an actor with cluster-cli restart. Free an entity with cluster-cli entity end, which drops its unsaved changes. Give the handler a time_limit."
       - alert: ClusterkitJobStuck
         expr: clusterkit_jobs_stuck > 0
         for: 15m
@@ -70,21 +70,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} has given up a {{ $labels.class }}."
-          remedy: "Read actor_crashed in the node's log, and remove the cause. Then run cluster-cli start for the actor, or restart its node."
+          remedy: "Read actor_crashed in the node's log, and remove the cause. Then run cluster-cli start NAME, if the actor is in actors= or --actor. For any other actor, restart its supervisor or its node."
       - alert: ClusterkitMailboxFilling
         expr: clusterkit_mailbox_fullest_ratio > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A mailbox of {{ $labels.class }} on {{ $labels.node }} is nearly full."
-          remedy: "cluster-cli show says what the actor does. Make its handlers shorter, or split the work among several actors."
+          remedy: "cluster-cli top shows the full mailbox, and cluster-cli show NAME says what its actor does. Make its handlers shorter, or split the work among several actors."
       - alert: ClusterkitMessagesDropped
         expr: rate(clusterkit_messages_dropped_total{reason!~"expired|abandoned|late_.*"}[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} drops messages ({{ $labels.reason }})."
-          remedy: "Read dropped in the node's log. The reference of DropReason explains each reason."
+          remedy: "The reference of DropReason explains each reason. For lost casts, the node's log names the actor, in dropped or cast_dropped."
       - alert: ClusterkitOverloaded
         expr: rate(clusterkit_messages_refused_total{reason="overload"}[3m]) > 0
         for: 5m
@@ -106,7 +106,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Entities of {{ $labels.kind }} keep crashing on {{ $labels.node }}."
-          remedy: "The node's log has the error. After a deploy, roll back. If steps do harm meanwhile, first stop them with cluster-cli limits pause."
+          remedy: "The node's log has the error. After a deploy, roll back. If steps that use a Limit do harm meanwhile, first stop them with cluster-cli limits pause NAME."
       # The same three lines as for ClusterkitActorGivenUp.
       - alert: ClusterkitEntityLost
         expr: |
@@ -144,13 +144,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A post to {{ $labels.kind }} kills hosts; see cluster-cli posts --failed, then posts retry."
-          remedy: "Roll back, or remove the cause. The post then continues by itself. Retry it only after the fix, or it kills more hosts."
+          remedy: "Roll back, or remove the cause. The post then continues by itself, unless it has been held for a week. Retry it only after the fix, or it kills more hosts."
       - alert: ClusterkitReminderHeld
         expr: max by (job, kind) (max_over_time(clusterkit_reminders_held[5m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "A reminder of {{ $labels.kind }} kills hosts; see cluster-cli reminders --failed, then reminders retry."
-          remedy: "Roll back, or remove the cause. The reminder then continues by itself. Retry it only after the fix, or it kills more hosts."
+          remedy: "Roll back, or remove the cause. The reminder then continues by itself, unless it has been held for a week. Retry it only after the fix, or it kills more hosts."
       - alert: ClusterkitPostsLate
         expr: clusterkit_post_oldest_seconds > 300
         labels: {severity: warning}
@@ -166,7 +166,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.class }}.{{ $labels.task }} has failed on {{ $labels.node }}; see task_failed in its log."
-          remedy: "cluster-cli tasks --failed shows the error. A failed task cannot be retried, so start it again from your code if its work is still needed."
+          remedy: "For a durable task, cluster-cli tasks --failed also shows the error. A failed task cannot be retried, so start it again from your code if its work is still needed."
       # Set `for` above the time that your usual backlog takes.
       - alert: ClusterkitTasksQueued
         expr: clusterkit_tasks_queued > 0
@@ -188,7 +188,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A step of {{ $labels.kind }}.{{ $labels.task }} keeps failing; see cluster-cli tasks."
-          remedy: "Deploy a fix, or wait until the service that the step calls is back. Then cluster-cli tasks retry --group ID retries the tasks at once."
+          remedy: "Deploy a fix, or wait until the service that the step calls is back. Then cluster-cli tasks retry --group ID retries the tasks at once. If the group is held, first read its error, because a retry may repeat an effect."
       # Set the threshold above the time of your longest limited step.
       - alert: ClusterkitLimitStalled
         expr: max by (job, limit) (clusterkit_limit_stalled_seconds) > 900
