@@ -61,10 +61,10 @@ class Metrics(Middleware):
 
     No label holds the key of an entity or the name of a step. Some metrics count in their own way:
 
-    - `host_waits` has a host's own waits, for up to three peers. It also has a series without
-      `peer` and `cause`, which is always 0.
-    - `reminders_held` may miss the reminders of a host that has left, for up to 15 minutes.
-    - `tasks_queued` has all due tasks of a queue of Django that is behind, on each host.
+    - In `host_waits`, each host reports only its own waits, for up to three peers. Each host
+      also has a series without `peer` and `cause`, which is always 0.
+    - `reminders_held` may miss the reminders of a departed host's entities for up to 15 minutes.
+    - If a queue of Django is behind, each host reports all its due tasks in `tasks_queued`.
     - `tasks_in_line` is counted about twice a minute, up to 100,000. It leaves out children,
       and needs the index `ck_task_line`.
     - `tasks_stuck` is updated late if many steps are failing.

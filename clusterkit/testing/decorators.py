@@ -103,16 +103,19 @@ def simulated(
     - Messages within a node are encoded, so a test finds values that cannot be sent.
     - A handler fails if it leaves a changed constant in a typed state, such as a module's
       default list that it has assigned and then appended to. The same holds for an object
-      that has changed since another entity put it into its state.
-    - Each call of a durable entity fails if it is read-only and changes the state, or if an
-      attribute is a part of the state. A real node checks only a sample of the calls.
+      that has changed since another entity put it into its state. The simulator finds
+      fewer such changes while a debugger, a profiler or a coverage tool runs.
+    - A call to a durable entity fails if a read-only handler changes the state, or if an
+      attribute of the entity is a part of the state. The simulator checks every call, and a
+      real node only a sample.
     - A saga restarts after each step, unless that would lose work that exists only in
       memory. So it does not restart while it runs another step, uses a lock or has a timer
-      of its loop. Nor does it after it has changed the state or waited outside of steps.
-      To test a restart at those points, crash the node.
+      of asyncio or trio running. Nor does it restart once its code outside of steps has
+      changed the state, or has waited for more than a moment. To test a restart at those
+      points, crash the node.
     - Only waiting takes time, although a node's `clusterkit.now()` advances by a microsecond
       between two readings. Nothing runs in parallel.
-    - `time.time()`, `datetime.now()` and `uuid4()` stay real. Nor does the seed determine
+    - `time.time()`, `datetime.now()` and `uuid4()` stay real. The seed does not determine
       the run key of a post that you write in your own SQL transaction.
     - All nodes share globals and class attributes, which survive a crash.
     - Each store is SQLite in memory, even with a PostgreSQL URL. It has no permissions, no

@@ -69,6 +69,9 @@ class Tracing(Middleware):
     process have the attributes `otelTraceID` and `otelSpanID`. They are `0` outside
     of a trace.
 
+    A trace ends at a node that lacks this middleware. Code that a timer, a reminder, a
+    channel or `init` runs does not continue a trace.
+
     A span has these attributes:
 
     - `rpc.system.name` and `rpc.system`: `clusterkit`.

@@ -325,7 +325,9 @@ LOCAL: Final = (
                 "Try what a node does with its store at the start.",
                 "app.db",
                 "It connects, checks the format and the right to write, and warns of server "
-                "settings that can lose saves. It creates no tables. Its exit status is 3 "
+                "settings that can lose saves. Without the role `pg_monitor`, it mistakes a "
+                "`pg_receivewal` with another `application_name` for a standby. "
+                "It creates no tables. Its exit status is 3 "
                 "if the store cannot be reached.",
             ),
         },

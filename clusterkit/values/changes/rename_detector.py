@@ -3,11 +3,6 @@
 The rule is the same as for a state. If an instance has an unknown field and also lacks
 a declared one, it is refused: the default would silently replace the sender's value. A
 *retired* field, one that is known to be removed and not renamed, does not count as unknown.
-
-A field that a class's own `encode` never writes is not lacking, but one that it leaves out
-only for some values is. A message does not say which values of a model with `extra="allow"`
-are extra. They count as unknown fields, unless the receiver's class differs from the
-sender's only by added fields and their validators.
 """
 
 from __future__ import annotations

@@ -135,8 +135,9 @@ def register(
     `Plan(plan).value` wherever an argument or an answer becomes text, as in a key, a step's
     name or a URL. A member of a `(str, Enum)` prints as `Plan.PRO`, where its plain value
     printed as `pro`. A value from the state or from a step's result is a member already, so
-    leave its text as it is. Then remove the whole decorator. Running sagas get members,
-    too, so first let those end that test such an argument with `is`.
+    leave its text as it is. Then remove the whole decorator. Running sagas then get
+    members, too. So if a saga tests such an argument with `is`, its replay takes another
+    branch; let those runs end first.
 
     **Subclasses** of `str`, `int`, `UUID`, `Decimal`, `date` and `datetime`, such as
     asyncpg's `UUID`, arrive as the base class. Register such a subclass if its instances

@@ -8,17 +8,13 @@ What only operators may see is removed before rows are filtered or rendered, so 
 template can leak it. An action needs the operators' secret in a header, so other sites
 cannot forge one.
 
-**Who sees what.** On a port of its own, a visitor sees the nodes and their addresses, and the
-names and figures of actors, kinds, tasks and limits. Of a host that waits, a visitor sees the
-names and the cause, but neither the addresses nor the error. Only operators see errors, the
-keys of entities and limits, states and timelines. A mounted dashboard shows nothing without
-the secret. It then polls every two seconds, because a browser cannot send the secret with a
-stream of events.
+**Who sees what.** `web.app` has the rules. Of a host that waits, a visitor sees the names and
+the cause, but neither the addresses nor the error. A mounted dashboard that needs the secret
+polls every two seconds, because a browser cannot send the secret with a stream of events.
 
 **Actions.** If the dialog of a slow action is closed, its outcome appears in the corner of the
 page. The page waits for up to four actions at once; an older one goes on, and is "Not
-confirmed". *Retry all* and *Cancel all* need their dialog to stay open. If a shutdown has lost
-casts, a notice counts them for an hour.
+confirmed". If a shutdown has lost casts, a notice counts them for an hour.
 
 **Figures.** Counting stops at a limit, to spare the store. A host counts posts in batches, so
 a long backlog takes a while to show in full. The search for overdue reminders covers only
@@ -29,6 +25,5 @@ failures since each host's start.
 **Entities and limits.** The page of a kind lists its stored keys, or those in memory if the
 store has none. It searches by the beginning of a key, by a whole name, or by a query on an
 index. Its ten busiest entities are those with the longest mailboxes, and then those with the
-oldest handlers. A limit that no step uses may be missing from the list, so *Pause by name*
-takes any name, unchecked.
+oldest handlers. A limit that no step uses may be missing from the list.
 """

@@ -91,7 +91,7 @@ ON_ACTORS: Final = {
             "instance gets the waiting casts. An interrupted message is not repeated, and the "
             "log shows it as a crash by `Interrupted`. `terminate` is interrupted after "
             "`drain_timeout`. The restart does not count towards `intensity`, but a "
-            "supervisor's strategy applies, so siblings may restart. On trio, it cannot "
+            "supervisor's strategy applies, so siblings may restart. On trio, the command cannot "
             "interrupt a handler that catches its cancellation, or waits for a thread that it "
             "may not abandon. On asyncio, a handler that keeps swallowing its cancellation is "
             "left running beside the new instance. To bring back a supervisor's stopped child, "
