@@ -43,12 +43,6 @@ async def create_client(
     If no node can be reached, the block begins after `down_after` all the same. The
     client goes on trying, and calls raise `NodeDown` meanwhile.
 
-    In a network partition, a client switches to a side that can reach the store. If both
-    sides can, or neither can, it chooses the side with more members, and stays where it is
-    if they are equally large. A client does not use a node that was removed from its ring,
-    unless each other node in `nodes` was removed too, or is alone and hosts nothing. Calls
-    to `actor@node` still reach a removed node.
-
     A node that shuts down cannot return casts to a client that has closed. It handles
     those casts, and reports the ones for which it has no time as `Dropped`. So let a
     script call the actor after its last cast, with a timeout that covers the backlog.

@@ -202,8 +202,9 @@ messages of other errors name nodes and addresses, so they go to the log as
 
 To answer an error yourself, write `web.ERRORS | {CallTimeout: too_slow}`.
 
-The refusals of an overloaded actor are not logged as `request_failed`. Import a subclass
-of `Rejected` in the web process, too, or its `http_status` does not apply.
+The refusals of an overloaded actor are not logged as `request_failed`. If a handler
+raises your own subclass of `Rejected`, import that class in the web process, too. Otherwise
+its `http_status` does not apply.
 
 In a 422 from clusterkit, `detail` is a string, while in FastAPI's own it is a list. The
 OpenAPI schema describes both forms only after `lifespan` has started. So generate a

@@ -1,10 +1,5 @@
 """Finds the records that have the words in the admin's search box.
 
-A search ignores the case of ASCII letters. A word also matches inside a longer one, but `158`
-matches only that whole number, as in `order-158`, and not `1580` or a traceback's line number.
-Text in quotes matches anywhere. Six or more hexadecimal digits also find the ids that begin so,
-and `tasks.mail/ID` finds the task that the commands name so.
-
 A record stores its tracebacks with their passwords. If a search matched those, a user could guess a
 password letter by letter. So the database only preselects by errors, and Python then matches them
 as a record's page shows them.
