@@ -123,7 +123,7 @@ def test_the_overviews_of_the_api_lead_to_each_page_and_repeat_none():
 def test_the_sidebar_has_the_sections_of_the_index():
     soup = BeautifulSoup((SITE / "docs/index.html").read_text(), "html.parser")
     captions = [part.text for part in soup.select(".sidebar-tree .caption")]
-    assert captions == ["Start", "Build", "Run", "Look up", "Project", "Internals"]
+    assert captions == ["Guide", "Recipes", "Reference", "Project", "Internals"]
 
 
 def test_no_page_loads_anything_from_another_host():
