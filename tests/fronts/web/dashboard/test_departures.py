@@ -1,15 +1,20 @@
 """A member that shuts down is `ending` until it has ended, and then its losses are shown."""
 
+import re
+
 import pytest
 import trio
 
 from clusterkit import GenServer, cast
+from clusterkit.cli.live.board import Board
 from clusterkit.cli.live.page import cluster_page
 from clusterkit.node.overview import overview
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.testing import simulate
 from clusterkit.web.dashboard.redaction import redacted
 from clusterkit.web.dashboard.timeline import Timeline
+from tests.fronts.web.dashboard.clusters import Replay
+from tests.fronts.web.dashboard.pages import client_of
 from tests.fronts.web.dashboard.sleepers import Basket
 
 
@@ -92,6 +97,25 @@ def test_an_ending_node_still_reports_and_is_ending_for_every_viewer():
             assert row_of(snapshot).report.mailbox > 20
             assert row_of(redacted(snapshot)).status == "ending"
             assert "1 ending" in cluster_page(snapshot).title
+
+    simulate(main)
+
+
+def test_an_actor_that_is_asked_to_stop_keeps_its_row_while_it_works():
+    async def main(sim):
+        foo, _, baz = await ring(sim, {"basket": Basket}, on_exit="stay", store="db")
+        overview = overview_of(foo)
+        await load(baz)
+        await overview.act("drain", "baz", by="bob")
+        snapshot = await overview.snapshot()
+        while all(a.state == "running" for a in row_of(snapshot).report.actors):
+            snapshot = await overview.snapshot(snapshot)
+        assert row_of(snapshot).report.mailbox > 20
+        assert re.search(
+            "slow +baz +Slow +stopping", Board(cluster_page(snapshot)).text(0)
+        )
+        page = await client_of(Replay(snapshot, foo.ring).app).get("/ui")
+        assert re.search(r'data-key="slow@baz">\s*<th.*>stopping<', page.text)
 
     simulate(main)
 
