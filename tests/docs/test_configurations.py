@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from .pages import Block
 
 FOUND = [b for page in PAGES for b in blocks(page)]
-FILES = [b for b in FOUND if b.language == "toml"]
+# `test_tutorial.py` starts the nodes of the files that a reader saves.
+FILES = [b for b in FOUND if b.language == "toml" and not b.saved_as]
 UNITS = [b for b in FOUND if b.language == "ini" and "ExecStart=" in b.text]
 PODS = [b for b in FOUND if b.language == "yaml" and "CLUSTERKIT_" in b.text]
 POD = {

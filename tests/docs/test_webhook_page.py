@@ -91,7 +91,7 @@ def test_the_page_shows_the_whole_service_in_under_100_lines():
 def test_the_page_states_the_bounds_of_a_line():
     text = PAGE.read_text("utf-8")
     assert f"When {lines.MAX_WAITING:,} runs wait, `start`" in text
-    assert f"add up to {MAX_BACKLOG:,}" in " ".join(ActorRef.post.__doc__.split())
+    assert f"MailboxFull: {MAX_BACKLOG:,} posts are" in ActorRef.post.__doc__
 
 
 @once
