@@ -5,7 +5,6 @@ and checks the state and the effects. A killed host does not return.
 """
 
 import asyncio  # noqa: TID251
-from concurrent.futures import Executor
 from datetime import timedelta
 from functools import partial
 from types import SimpleNamespace
@@ -174,7 +173,6 @@ async def agent(site, example):
 
 
 async def batch(site, example):
-    example("pool").pool = Executor  # the simulator runs the function in place
     test, files = example("test_batches"), {f"{n}.txt": f"text {n}" for n in range(12)}
     await site.host(test.Batch, partial(test.Document, test.model_client()))
     await site.entity(test.Batch).call(test.Batch.submit, "acme", files)
