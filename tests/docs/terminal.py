@@ -25,6 +25,8 @@ class Terminal:
     def __init__(self, command: str, cwd: Path, env: dict[str, str]) -> None:
         self._screen, other_end = pty.openpty()
         termios.tcsetwinsize(other_end, (24, 100))
+        # readline exports these to pytest's workers, and they would override that size.
+        env = {k: v for k, v in env.items() if k not in {"COLUMNS", "LINES"}}
         self._raw = b""
         self._process = subprocess.Popen(
             ["bash", "-c", command],
