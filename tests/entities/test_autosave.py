@@ -98,7 +98,7 @@ async def test_more_entities_than_fit_into_a_batch_are_saved(sim):
     await each(range(1100), lambda n: cart(a, f"k{n}").call(Busy.quick, n))
     await trio.sleep(SOON)
     assert sim.store(STORE).execute(
-        "select count(*) from ck_state where kind <> '_fields'"
+        "select count(*) from ck_state where kind = 'cart'"
     ) == [(1100,)]
 
 

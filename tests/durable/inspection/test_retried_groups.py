@@ -110,7 +110,7 @@ async def test_a_cancel_ends_exactly_the_tasks_of_its_group(sim, monkeypatch, wa
             shown = {each["entity"] for each in row["entities"]}
             hint = re.search("`(tasks cancel .*?)`", tasks_text(data, Style()))[1]
             await run(parse_line(shlex.split(hint.replace("ID", group))).values, output)
-        await trio.sleep(1)
+        await trio.sleep(5)  # a cancel may replay a saga, with its sleep of 4 s
         assert {f"payments/{key}" for key in ENDS} == shown
 
 
