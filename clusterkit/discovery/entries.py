@@ -20,7 +20,7 @@ def read_entry(entry: object) -> NodeInfo | Address:
             around a value do not count.
 
     Raises:
-        ConfigError: The entry is none of these.
+        ConfigError: The entry has none of these three forms.
     """
     if isinstance(entry, str):
         text = unquoted(entry)
