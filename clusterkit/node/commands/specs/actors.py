@@ -42,8 +42,7 @@ def _action(
         help=help,
         data='`{"action", "actor", "node", "state", "changed", "handlers"}`: the '
         "actor's state afterwards, whether it was not in that state already, and how many "
-        "of its handlers are running. The last three are null if the actor's node runs "
-        "0.12.0",
+        "of its handlers are running",
         example=(f"{name} counter@bar", f"counter@bar {shown}"),
         arguments=(_ACTOR,),
         options=options,
