@@ -3,7 +3,8 @@
 | way | work |
 |---|---|
 | `order` | a saga that charges and ships, and refunds if the shipping fails |
-| `counted`, `plain` | the same with `attempts=5`, and as a plain durable task |
+| `plain` | the same as a durable task that is no saga |
+| `counted`, `counted_plain` | the saga and that task with `attempts=5` |
 | `payroll` | a saga whose children each debit and credit, and refund if the credit fails |
 | `split` | a saga that pays two people, in numbered steps |
 | `approval` | a saga that waits with a timeout, for a post that it has caused before |
@@ -37,7 +38,8 @@ PATIENCE = 20
 
 CARRIER, BANK = Limit("carrier", concurrency=1), Limit("bank", concurrency=4)
 
-MAY_GIVE_UP = ("counted", "plain")
+MAY_GIVE_UP = ("counted", "counted_plain")
+"""The ways that set `attempts`. Any other task is held if it keeps killing its hosts."""
 
 _STEPS = {"order": ["ship"], "counted": ["ship"], "payroll": ["credit 1"]}
 _TURNS = {"posts": ["post 1"], "approval": ["approve"], "reminder": ["remind"]}
@@ -220,6 +222,10 @@ def shop_class(flawed, log, *, is_bad, on_asyncio, set_aside):
         async def plain(self, run, plan):
             await self.deliver(run, plan)
 
+        @task(durable=True, attempts=ATTEMPTS)
+        async def counted_plain(self, run, plan):
+            await self.deliver(run, plan)
+
         @saga(public=True, undo=False)
         async def transfer(self, run, plan: str, n: int) -> None:
             steps = (f"{what} {n}" for what in ("debit", "credit", "refund"))
@@ -264,6 +270,7 @@ def shop_class(flawed, log, *, is_bad, on_asyncio, set_aside):
         @order.ended
         @counted.ended
         @plain.ended
+        @counted_plain.ended
         @payroll.ended
         @split.ended
         @approval.ended

@@ -203,7 +203,7 @@ class Planner:
                 "is_limited": False,
                 "at": HOUR / 2,
             }
-            self.add("plain", "unlucky", key=culprit.key, **fields)
+            self.add("counted_plain", "unlucky", key=culprit.key, **fields)
 
 
 class ReleaseWorld(World):
