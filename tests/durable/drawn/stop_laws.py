@@ -103,18 +103,34 @@ def unclear_tails_stop(journal):
             yield f"{reached.name} has followed the final step {final.name}"
 
 
+def _is_cancelled_while_stuck(journal, reached):
+    """Return whether a cancel has ended a run that was rightly stuck before a verb.
+
+    The cancel may come before the stop is listed or logged. The stop then shows only in that
+    it has cut the verb before its first try, and before any cancel was answered.
+    """
+    cut = journal.first("cut", reached.name)
+    answer = journal.first("cancelled", reached.run)
+    is_cut_first = cut and answer and cut.at < answer.at
+    has_begun = journal.begin_of(reached.name)
+    return is_cut_first and not has_begun and _follows_final(journal, cut)
+
+
 def tails_finish(journal):
     """A final step that has returned is followed by its whole tail, whatever cancels it.
 
-    Only the deadline of a `run.timeout` that begins in the tail does not wait for it.
+    Only the deadline of a `run.timeout` that begins in the tail does not wait for it. A saga
+    that is stuck before an unclear verb need not run that verb once it is cancelled.
     """
     program = journal.program
     for reached, final in tail_verbs(journal):
         is_root = not program.runs_around(reached.run)
         is_beside = blocks_of(program, final, BRANCHING)
         is_due = is_root or not (is_beside or is_unclear(journal.program, reached))
-        is_chosen = _is_decided(journal, reached) or is_timed_out(
-            journal, reached, final
+        is_chosen = (
+            _is_decided(journal, reached)
+            or is_timed_out(journal, reached, final)
+            or _is_cancelled_while_stuck(journal, reached)
         )
         if is_due and not (is_chosen or journal.outcomes(reached.name)):
             yield f"{reached.name} is skipped after the final step {final.name}"

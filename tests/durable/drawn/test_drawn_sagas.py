@@ -53,6 +53,26 @@ def test_a_replay_waits_as_long_for_a_loser_that_has_finished(loop):
         assert not violations(play(program))
 
 
+def play_tail_after_branches(cancel):
+    """Play a saga whose step 9 follows a final step that has run beside another branch."""
+    branches = Node(3, "step", final=True), Node(4, "sleep", seconds=1)
+    parts = Node(2, "group", branches), Node(9, "step", seconds=1)
+    return play(Program(0, (Node(1, "child", parts, kind="undo"),), (cancel,)))
+
+
+def test_a_cancel_may_end_a_stuck_tail_before_it_is_listed():
+    journal = play_tail_after_branches(Fault("cancel", "cut", "9"))
+    assert journal.hooks("1") == [("cancelled", "done")]
+    assert not journal.all("stopped")
+    assert not violations(journal)
+
+
+def test_a_cancel_excuses_no_tail_that_was_not_stuck(monkeypatch):
+    stop_rules.refuse_no_tail_that("other branches")(monkeypatch)
+    journal = play_tail_after_branches(Fault("cancel", "began", "9"))
+    assert [violation.law for violation in violations(journal)] == ["tails_finish"]
+
+
 @pytest.mark.parametrize("half", [0, 1])
 def test_drawn_programs_keep_the_laws(sim_seed, half):
     for seed in schedule_seeds(2 * sim_seed + half, SEEDS):
