@@ -9,6 +9,12 @@ from tests.equivalence.trees import ROOT, TOP, difference, playing
 
 pytestmark = pytest.mark.skipif(not Path(ROOT).exists(), reason="needs Linux")
 
+PAUSE = """\
+                if has_row:  # no pause precedes the first try
+                    await pause(self, name)
+"""
+TRY = "                await step.try_and_store(codec)\n"
+
 CHANGES = {
     "a changed share": (
         "casts",
@@ -17,8 +23,8 @@ CHANGES = {
     ),
     "a swapped order": (
         "sagas",
-        "            await pause(self, name)\n            await step.try_and_store(codec)\n",
-        "            await step.try_and_store(codec)\n            await pause(self, name)\n",
+        PAUSE + TRY,
+        TRY + PAUSE,
     ),
 }
 
