@@ -106,7 +106,9 @@ def release(*, is_bad):
             async with asyncio.TaskGroup() as group:
                 for n in range(size):
                     wage = self.node.entity(Wage, f"{month} {n}")
-                    child = run.child(f"{n}", wage, Wage.transfer, month, n, size)
+                    child = run.child(
+                        f"{n}", wage, Wage.transfer, month, n, size, final=False
+                    )
                     group.create_task(child)
             return size
 
