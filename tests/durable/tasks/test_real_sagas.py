@@ -19,7 +19,10 @@ from .random_sagas import check
 pytestmark = pytest.mark.timeout(600)
 
 RELEASES = """
+from clusterkit.sagas.waits.volatile_state import VolatileState
 from tests.durable.tasks.players import release
+
+VolatileState.refuse_timer = lambda _: None  # as the fixture `loop_timers` does
 Good, Bad = release({0!r}), release({0!r}, {1!r}, "condition")
 """
 PROBES = [str(number) for number in range(40)]
