@@ -70,7 +70,7 @@ CHANGES = {
         True,
     ),
     "renamed end of a task": ({r"(def |runner\.)task_exited\(": r"\1finish("}, QUEUE, True),
-    "renamed wait": ({r"\bWaitTaskRescheduled\b": "Wait"}, QUEUE, True),
+    "renamed wait": ({r"\bWaitTaskRescheduled\b": "Wait"}, QUEUE, False),
     "a step holds its task twice": (
         {r"task = batch\.pop\(\)": "task = again = batch.pop()"},
         QUEUE,
