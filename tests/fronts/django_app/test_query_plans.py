@@ -45,7 +45,7 @@ def play(shop):
     missing = shop.records.filter(id=lost.id)
     missing.update(path="shop.jobs.removed")
     moved = missing.get()
-    moved.run_after = moved.enqueued_at
+    shop.module("builtins").setattr(moved, "run_after", moved.enqueued_at)
     moved.save()
     one = shop.host("one")
     worker = shop.begun("orphan")["pid"]
@@ -65,7 +65,7 @@ def play(shop):
 
 def has_run(template, texts):
     """Return whether a logged statement has all fixed parts of one in the source."""
-    parts = [part.strip() for part in re.split(r"\0|:\w+|\bck_\w+", template)]
+    parts = [part.strip() for part in re.split(r"\0|%s|:\w+|\bck_\w+", template)]
     return any(all(part in text for part in parts) for text in texts)
 
 
@@ -82,6 +82,7 @@ def test_no_statement_grows_with_the_records(new_project, postgres, statistics):
             shop.query(sql)
         for name, value in plans.AUTO_EXPLAIN.items():
             server.execute(f"alter role postgres set {name} = '{value}'")
+        shop.module("django.db").connections.close_all()  # only new ones explain
         play(shop)
         explained = plans.plans_in((server.folder / "log").read_text())
 

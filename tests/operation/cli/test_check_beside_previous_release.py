@@ -65,7 +65,8 @@ async def test_both_releases_describe_each_form_alike(tmp_path, previous_release
     ]
     for old, new in zip(theirs, ours, strict=True):
         assert differences(old, new) == differences(new, old) == []
-        assert old["deep"] | {"known": None} == new["deep"] | {"known": None}
+        ignored = {"known": None, "is_pool": None}  # 0.12.0 has no pools
+        assert old["deep"] | ignored == new["deep"] | ignored
 
 
 async def test_a_live_host_of_the_other_release(tmp_path, previous_release):

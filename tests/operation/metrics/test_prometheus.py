@@ -14,7 +14,7 @@ import httpx
 import pytest
 import trio
 
-from clusterkit import Limit, web
+from clusterkit import Limit, Worker, web
 from clusterkit.metrics import series
 from tests.certificates import files
 from tests.core.tasks.writers import Plain
@@ -27,6 +27,10 @@ from tests.waiting import until
 EXAMPLES = Path(__file__).parents[3] / "docs/examples/monitoring"
 ALERTS = EXAMPLES / "alerts.yml"
 CASES = Path(__file__).with_name("alert_cases.yml")
+
+
+class Idler(Worker, kind="idler"):
+    pass
 
 
 def program(name):
@@ -177,8 +181,8 @@ async def test_every_query_has_a_result(tmp_path):
 
     program("prometheus")
     lint = [program("promtool"), "check", "metrics"]
-    # Only a class with tasks has their series.
-    kinds = {"cart": Cart, "log": Log, "writer": partial(Plain, [])}
+    # Only a class with tasks has their series, and only a pool has those of pools.
+    kinds = {"cart": Cart, "log": Log, "writer": partial(Plain, []), "idler": Idler}
     saga = queue(lambda _: Limit("smtp", concurrency=1), is_saga=True, queue=True)
     kinds["order"] = saga.cls
     async with (
