@@ -2,7 +2,8 @@
 
 import asyncio
 import socket
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
+from importlib.metadata import version
 
 import httpx
 import hypercorn.asyncio
@@ -19,6 +20,7 @@ from clusterkit.aio import web
 from .running import HERE, on_asyncio
 
 LIMIT = 3
+HYPERCORN = tuple(map(int, version("hypercorn").split(".")[:2]))
 
 
 class Room(aio.Entity, kind="room"):
@@ -44,6 +46,16 @@ def run_hypercorn(app, listener):
     config.bind, config.errorlog = [f"fd://{listener.detach()}"], None
     config.max_requests, config.graceful_timeout = LIMIT, 1000
     return hypercorn.asyncio.serve(app, config, shutdown_trigger=stop.wait), stop.set
+
+
+def cuts_connections(run):
+    """Return whether a server closes all connections as soon as it begins to shut down."""
+    return run is run_hypercorn and HYPERCORN >= (0, 19)
+
+
+def allowing_cuts(run):
+    """Allow such a server to cut a response. `watched` still waits for each feed's end."""
+    return suppress(*[httpx.TransportError] * cuts_connections(run))
 
 
 @asynccontextmanager
@@ -87,13 +99,16 @@ async def test_each_server_of_a_loop_ends_its_own_feeds(run):
         app = Starlette(routes=routes)
         async with watched(run, app) as (_, staying, stop):
             async with watched(run, app) as (http, recycled, _):
-                for _ in range(LIMIT):
-                    await http.get("/")
-                await assert_ends(recycled)
+                with allowing_cuts(run):
+                    for _ in range(LIMIT):
+                        await http.get("/")
+                with allowing_cuts(run):
+                    await assert_ends(recycled)
             await room.call(Room.say)
             await until(staying, "news")
             stop()
-            await assert_ends(staying)
+            with allowing_cuts(run):
+                await assert_ends(staying)
 
 
 async def next_event(reader, client, kind):
@@ -127,4 +142,4 @@ async def test_a_websocket_is_told_to_come_back(run):
                 stop()
                 closed = await next_event(reader, client, events.CloseConnection)
             await serving
-    assert closed.code == 1012
+    assert closed.code == (1006 if cuts_connections(run) else 1012)
