@@ -58,6 +58,26 @@ def test_seeds_may_bring_back_a_removed_node_that_has_removed_a_member(removals)
     pytest.fail("c was never back")
 
 
+@pytest.mark.parametrize(
+    ("disks", "rings"),
+    [("", "a:ab b:ab c:c d:d"), ("ab", "a:a b:b c:c d:d")],
+    ids=["no state files", "state files"],
+)
+def test_a_ring_that_all_left_at_once_regains_only_nodes_that_forgot_it(disks, rings):
+    """Nobody confirms the leave of c, so c goes on offering a list that has a and b."""
+    steps = (
+        Step(0.0, "leave", "d", "", 0.0),
+        Step(3.0, "leave_together", "", "", 0.0),
+        Step(0.3, "kill", "a", "", 0.0),
+        Step(0.3, "kill", "b", "", 0.0),
+        Step(3.0, "leave_together", "", "", 0.0),
+    )
+    schedule = Schedule(0, "named", "abcd", disks, steps)
+    faults, story = play(schedule)
+    assert not faults, report(schedule, faults, story)
+    assert story[-1].endswith(rings)
+
+
 def test_two_nodes_that_have_moved_need_not_find_each_other_without_a_source():
     steps = [("crash", "a"), ("hang", "b"), ("move", "a")]
     steps = tuple(Step(3.0, kind, name, "", 0.0) for kind, name in steps)
