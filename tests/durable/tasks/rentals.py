@@ -37,13 +37,14 @@ class Rental:
         calls: The names of the steps, once for each try.
     """
 
-    def __init__(self, sim, script, loop="asyncio", *, undo=False):
+    def __init__(self, sim, script, loop="asyncio", *, undo=False, idle=4):
         self.sim, self.script, self.hosts = sim, script, 0
         self.troubles, self.calls, self._effects = {}, [], {}
+        seconds = idle
         rental, base = self, (clusterkit if loop == "trio" else aio).DurableEntity
 
         class Film(base[None], kind="film"):
-            idle = 4
+            idle = seconds
 
             @saga(public=True, undo=undo)
             async def render(self, run) -> None:

@@ -406,6 +406,25 @@ async def test_a_saga_that_cannot_replay_still_ends(sim, loop, undo, deploy):
     assert await rental.end() == ["rent", "work", "hook cancelled"]
 
 
+@Promise("cancel-runs-finally")
+@on_both_loops
+@with_and_without_undos
+@once
+async def test_a_replay_that_misses_a_step_is_not_parked_before_its_cancel(
+    sim, loop, undo
+):
+    async def script(film, run):
+        if not is_deployed:
+            await run.sleep("removed", 1)
+        await render(film, run)
+
+    rental, is_deployed = Rental(sim, script, loop, undo=undo, idle=1), False
+    await rental.begin()
+    is_deployed = True
+    await rental.cancel()
+    assert await rental.end() == RENDERED
+
+
 @pytest.mark.parametrize("deploy", ["none", "rename", "stuck"])
 @once
 async def test_a_cleanup_that_cannot_run_is_logged(sim, deploy, caplog):
