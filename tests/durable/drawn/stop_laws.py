@@ -10,7 +10,15 @@ from itertools import combinations
 
 from .laws import awaited
 from .programs import BRANCHING, VERBS, is_inside
-from .tails import blocks_of, is_ordered, is_stop, is_timed_out, is_unclear, tail_verbs
+from .tails import (
+    blocks_of,
+    has_expired,
+    is_ordered,
+    is_stop,
+    is_timed_out,
+    is_unclear,
+    tail_verbs,
+)
 
 
 def stops_are_due(journal):
@@ -20,13 +28,21 @@ def stops_are_due(journal):
             yield f"the rule {stop.value!r} has stopped {stop.name} without its reason"
 
 
-def _follows_final(journal, stop):
+def _has_branches(journal, reached, final):
+    """Return whether a verb or its final step may run beside other branches."""
     program = journal.program
     may_have_stragglers = program.loop == "asyncio" and any(
-        program.runs_around(block)[0] == stop.run
+        program.runs_around(block)[0] == reached.run
         for block in journal.names("first") + journal.names("gather")
         if program.node(block).form == "first" or journal.leaves_branches(block)
     )
+    return may_have_stragglers or any(
+        blocks_of(program, entry, BRANCHING) for entry in (reached, final)
+    )
+
+
+def _follows_final(journal, stop):
+    program = journal.program
     if program.runs_around(stop.run):
         return False
     is_beside_final = any(
@@ -37,9 +53,7 @@ def _follows_final(journal, stop):
         if final != stop.name
     )
     return is_beside_final or any(
-        is_unclear(journal.program, reached)
-        or blocks_of(program, final, BRANCHING)
-        or may_have_stragglers
+        is_unclear(program, reached) or _has_branches(journal, reached, final)
         for reached, final in tail_verbs(journal)
         if reached.name == stop.name
     )
@@ -103,24 +117,24 @@ def unclear_tails_stop(journal):
             yield f"{reached.name} has followed the final step {final.name}"
 
 
-def _is_cancelled_while_stuck(journal, reached):
-    """Return whether a cancel has ended a run that was rightly stuck before a verb.
+def _is_ended_beside_branches(journal, reached, final):
+    """Return whether a cancel or a deadline may have ended a run before a verb, due to branches.
 
-    The cancel may come before the stop is listed or logged. The stop then shows only in that
-    it has cut the verb before its first try, and before any cancel was answered.
+    The run need not have been stuck there, and only a replay for its cleanup may reach the verb.
     """
-    cut = journal.first("cut", reached.name)
-    answer = journal.first("cancelled", reached.run)
-    is_cut_first = cut and answer and cut.at < answer.at
+    timeouts = blocks_of(journal.program, reached, ["timeout"])
+    has_cause = journal.may_be_cancelled(reached.run) or any(
+        has_expired(journal, block) for block in timeouts
+    )
     has_begun = journal.begin_of(reached.name)
-    return is_cut_first and not has_begun and _follows_final(journal, cut)
+    return has_cause and not has_begun and _has_branches(journal, reached, final)
 
 
 def tails_finish(journal):
     """A final step that has returned is followed by its whole tail, whatever cancels it.
 
-    Only the deadline of a `run.timeout` that begins in the tail does not wait for it. A saga
-    that is stuck before an unclear verb need not run that verb once it is cancelled.
+    Only the deadline of a `run.timeout` that begins in the tail does not wait for it. Nor
+    need a verb begin if it or the final step runs beside other branches.
     """
     program = journal.program
     for reached, final in tail_verbs(journal):
@@ -130,7 +144,7 @@ def tails_finish(journal):
         is_chosen = (
             _is_decided(journal, reached)
             or is_timed_out(journal, reached, final)
-            or _is_cancelled_while_stuck(journal, reached)
+            or _is_ended_beside_branches(journal, reached, final)
         )
         if is_due and not (is_chosen or journal.outcomes(reached.name)):
             yield f"{reached.name} is skipped after the final step {final.name}"

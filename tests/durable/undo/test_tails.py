@@ -251,6 +251,36 @@ async def test_an_unclear_saga_is_stuck_until_it_has_a_stop(sim, loop, case, cap
     assert await ended(trip) == ("done", ["ship", "capture"])
 
 
+@Promise("unclear-step-after-final")
+@on_both_loops
+@pytest.mark.parametrize("case", ["final step", "final child", "child"])
+@once
+async def test_a_cancel_waits_for_the_fix_of_an_unclear_saga(sim, loop, case):
+    trip = Trip(sim, loop)
+    trip.troubles["ship"] = [3]
+    await trip.begin(unclear(trip, case, stops=False), plain)
+    await cancel_at(trip, 1)
+    await trio.sleep(30)
+    assert not trip.ends
+    trip.script = unclear(trip, case, stops=True)
+    assert await ended(trip) == ("cancelled", ["ship"])
+
+
+@Promise("unclear-step-after-final")
+@on_both_loops
+@once
+async def test_a_cancel_does_not_wait_for_a_step_after_a_branch(sim, loop):
+    async def script(job, run):
+        await trip.together(partial(wait, job, run), partial(job.ship, run))
+        await plain(job, run)
+
+    trip = Trip(sim, loop)
+    trip.troubles["ship"] = [3]
+    await trip.begin(script)
+    await cancel_at(trip, 1)
+    assert await ended(trip) == ("cancelled", ["ship"])
+
+
 @pytest.mark.parametrize("case", ["final step", "in branches"])
 @pytest.mark.parametrize("kind", ["child", "older run"])
 @once
