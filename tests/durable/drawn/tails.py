@@ -86,3 +86,18 @@ def tail_verbs(journal):
         may_follow = is_verb and not node.undo and node.final is not False
         if may_follow and (final := final_before(journal, entry)):
             yield entry, final
+
+
+def is_refused_at(journal, now):
+    """Return whether the run of an entry has just come to a verb that makes it stuck.
+
+    That cuts its other branches. If a cancel then ends the run, it is never listed or logged.
+    """
+    program = journal.program
+    return not program.runs_around(now.run) and any(
+        reached.run == now.run
+        and 0 <= now.time - reached.time <= 0.002
+        and is_unclear(program, reached)
+        and not journal.begin_of(reached.name)
+        for reached, _ in tail_verbs(journal)
+    )

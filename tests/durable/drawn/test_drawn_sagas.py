@@ -73,6 +73,11 @@ def test_a_cancel_excuses_no_tail_that_was_not_stuck(monkeypatch):
     assert [violation.law for violation in violations(journal)] == ["tails_finish"]
 
 
+@pytest.mark.parametrize("seed", [247807780, 247807808, 247807836, 247807843, 7073])
+def test_a_cancel_may_wait_while_a_saga_comes_to_an_unclear_step(seed):
+    check(Comparison(play, family="mistakes"), seed)
+
+
 @pytest.mark.parametrize("half", [0, 1])
 def test_drawn_programs_keep_the_laws(sim_seed, half):
     for seed in schedule_seeds(2 * sim_seed + half, SEEDS):

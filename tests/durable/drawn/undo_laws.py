@@ -6,7 +6,7 @@ from itertools import pairwise, permutations
 
 from .laws import DEEDS, MOMENT, request_time
 from .programs import BRANCHING, is_inside
-from .tails import may_be_in_tail
+from .tails import is_refused_at, may_be_in_tail
 
 LAST_TRY = 60.0
 """Seconds that the manual gives a cancelled try with an undo."""
@@ -210,7 +210,7 @@ def undo_arguments(saga):
 
 
 def tries_finish(saga):
-    """Only its own time or a fault cuts a try with an undo, a final step's, or an undo's."""
+    """Only its time, a fault or a stop cuts a try with an undo, a final step's, or an undo's."""
     journal = saga.journal
     tries = [each for name in saga.names for each in journal.tries(name)]
     if not saga.requests:
@@ -221,7 +221,9 @@ def tries_finish(saga):
         is_limited = began.event == "began" and not node.final
         seconds = node.timeout or (LAST_TRY if is_limited else float("inf"))
         is_early = ended.value == "cut" and ended.time < began.time + seconds - MOMENT
-        if is_early and not journal.is_disturbed(began, ended):
+        if is_early and not (
+            journal.is_disturbed(began, ended) or is_refused_at(journal, ended)
+        ):
             yield f"a try of {began.name} is cut at {ended.time:.4f}"
 
 
