@@ -33,6 +33,7 @@ def _has_branches(journal, reached, final):
     program = journal.program
     may_have_stragglers = program.loop == "asyncio" and any(
         program.runs_around(block)[0] == reached.run
+        and any(entry.at < reached.at for entry in journal.all("reached", block))
         for block in journal.names("first") + journal.names("gather")
         if program.node(block).form == "first" or journal.leaves_branches(block)
     )
