@@ -7,7 +7,6 @@ at the end. Everything that the demo prints is read from the running cluster.
 
 from __future__ import annotations
 
-import os
 import secrets
 import signal
 import socket
@@ -30,6 +29,10 @@ from clusterkit.cli.output.ring_picture import bar
 from clusterkit.cluster.cookies.lookup import COOKIE_VARIABLE
 from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.names import Address
+from clusterkit.processes.import_path import (
+    environment_with_import_path,
+    python_command,
+)
 from clusterkit.runtime.crash_barrier import collapsed_groups
 
 if TYPE_CHECKING:
@@ -89,7 +92,7 @@ class NodeProcess:
         with (self.folder / f"{self.name}.log").open("ab") as log:
             self.process = subprocess.Popen(  # noqa: S603 - our own program
                 [
-                    *(sys.executable, "-m", f"{__package__}.node"),
+                    *(*python_command(), "-m", f"{__package__}.node"),
                     *(str(self.folder), "run", self.name),
                     *(f"--port={self.port}", f"--state={state}", f"--store={store}"),
                     *(*BANK, *self.options),
@@ -129,7 +132,8 @@ class NodeProcess:
 
 def _environment() -> dict[str, str]:
     """Return the environment for the nodes, without the settings of a real cluster."""
-    return {k: v for k, v in os.environ.items() if not k.startswith("CLUSTERKIT_")}
+    variables = environment_with_import_path()
+    return {k: v for k, v in variables.items() if not k.startswith("CLUSTERKIT_")}
 
 
 class Demo:
