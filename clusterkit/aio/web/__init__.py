@@ -30,6 +30,6 @@ try:
     from clusterkit.aio.web.statuses import ERRORS as ERRORS
     from clusterkit.aio.web.websocket import send_events as send_events
 except ModuleNotFoundError as error:
-    if error.name not in ("starlette", "pydantic_core"):
+    if error.name not in ("starlette", "pydantic", "pydantic_core"):
         raise
     raise not_installed(__name__, error.name.removesuffix("_core")) from None
