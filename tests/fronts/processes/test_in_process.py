@@ -1,13 +1,16 @@
 """`in_process` in this process, on each front and in a simulation."""
 
 import asyncio
+import logging
 import os
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from clusterkit import (
     DurableEntity,
@@ -22,7 +25,7 @@ from clusterkit import (
     task,
 )
 from clusterkit.errors import ConfigError, RemoteFault
-from clusterkit.processes import children
+from clusterkit.processes import calls, child, children
 from clusterkit.testing import simulated
 from tests.fronts.aio.running import on_asyncio
 from tests.fronts.processes import work
@@ -165,17 +168,151 @@ async def test_the_end_of_a_node_kills_a_busy_child(tmp_path):
 @on_asyncio
 async def test_cancelled_calls_free_their_cores(tmp_path):
     files = [tmp_path / str(n) for n in range(4)]
-    calls = [asyncio.create_task(aio.in_process(work.hold_the_gil, f)) for f in files]
+    tasks = [asyncio.create_task(aio.in_process(work.hold_the_gil, f)) for f in files]
     last = asyncio.create_task(aio.in_process(abs, -1))
     while not (files[0].exists() and files[1].exists()):
         await asyncio.sleep(0.005)
-    for each in calls:
+    for each in tasks:
         each.cancel()
     assert await last == 1
     pids = [pid for file in files for pid in work.announced(file)]
     assert len(pids) == 4
     while any(map(work.is_running, pids)):
         await asyncio.sleep(0.005)
+
+
+@pytest.fixture
+def new_children():
+    """Gives the test children of its own, which have started after its settings."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(children, "usable_cores", lambda: 1)
+        pool = children.ChildPool()
+        patch.setattr(calls, "CHILDREN", pool)
+        yield pool
+    pool.stop_idle()
+
+
+async def cancel_when(condition, *call):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(in_process, *call)
+        await eventually(condition)
+        nursery.cancel_scope.cancel()
+
+
+@Promise("cancel-spares-imports")
+@pytest.mark.usefixtures("new_children")
+async def test_a_cancel_before_the_function_spares_the_child(tmp_path):
+    file, ran = tmp_path / "pid", tmp_path / "ran"
+    await cancel_when(file.exists, work.touch, ran, work.Slow(file))
+    (pid,) = work.announced(file)
+    file.unlink()
+    assert await in_process(os.getpid) == pid
+    assert not ran.exists()
+
+
+@Promise("cancel-spares-imports")
+async def test_a_cancel_amid_a_large_argument_spares_the_child(new_children, tmp_path):
+    pid = await in_process(os.getpid)
+    os.kill(pid, signal.SIGSTOP)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(in_process, work.touch, tmp_path / "ran", bytes(5_000_000))
+        await wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+    os.kill(pid, signal.SIGCONT)
+    assert await in_process(os.getpid) == pid
+    assert not (tmp_path / "ran").exists()
+
+
+@Promise("child-fails-alone")
+@pytest.mark.parametrize("end", ["dies", "hangs"])
+@pytest.mark.usefixtures("new_children")
+async def test_imports_that_never_end_fail_no_other_call(tmp_path, monkeypatch, end):
+    file = tmp_path / "pid"
+    if end == "hangs":
+        monkeypatch.setattr(child, "IMPORT_LIMIT", 0.01)
+    await cancel_when(file.exists, id, work.Slow(file))
+    (pid,) = work.announced(file)
+    if end == "dies":
+        os.kill(pid, signal.SIGKILL)
+    assert await in_process(os.getpid) != pid
+    assert not work.is_running(pid)
+
+
+async def test_imports_for_a_cancelled_call_hold_only_their_own_core(tmp_path):
+    file = tmp_path / "pid"
+    await cancel_when(file.exists, id, work.Slow(file))
+    async with trio.open_nursery() as nursery:
+        for _ in range(3):
+            nursery.start_soon(in_process, os.getpid)
+    file.unlink()
+
+
+@pytest.mark.usefixtures("new_children")
+def test_a_function_begins_while_the_loop_of_its_caller_is_busy(tmp_path):
+    async def main():
+        call = asyncio.create_task(aio.in_process(work.touch, tmp_path / "ran"))
+        await asyncio.sleep(0)
+        trio.run(eventually, (tmp_path / "ran").exists)
+        await call
+
+    asyncio.run(main())
+
+
+async def test_all_idle_children_end_but_the_last_used(tmp_path, monkeypatch):
+    monkeypatch.setattr(children, "IDLE_LIMIT", 0.01)
+    monkeypatch.setattr(calls, "CHILDREN", pool := children.ChildPool())
+    file = tmp_path / "pid"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(in_process, work.until_deleted, file)
+        await eventually(file.exists)
+        (last,), spare = work.announced(file), await in_process(os.getpid)
+        file.unlink()
+    await eventually(lambda: not work.is_running(spare))
+    assert await in_process(os.getpid) == last
+    pool.stop_idle()
+
+
+@pytest.mark.parametrize(("chosen", "seen"), [(None, "1"), ("8", "8")])
+@pytest.mark.usefixtures("new_children")
+def test_a_child_computes_on_one_thread_by_default(monkeypatch, chosen, seen):
+    monkeypatch.delenv("OMP_NUM_THREADS", raising=False)
+    if chosen:
+        monkeypatch.setenv("OMP_NUM_THREADS", chosen)
+    assert blocking.in_process(os.getenv, "OMP_NUM_THREADS") == seen
+    assert os.getenv("OMP_NUM_THREADS") == chosen
+
+
+@pytest.mark.usefixtures("new_children")
+async def test_a_call_returns_after_its_records_are_logged(tmp_path, caplog, capfd):
+    def add_request(record):
+        record.request = request.get(None)
+        return True
+
+    (request := ContextVar("request")).set(7)
+    caplog.set_level(logging.INFO, "work")
+    caplog.handler.addFilter(add_request)
+    try:
+        await in_process(work.log_in_many_ways, tmp_path / "log")
+    finally:
+        caplog.handler.removeFilter(add_request)
+    own, rows, holds, failed = caplog.records
+    assert (tmp_path / "log").read_text() == f"{own.getMessage()}\n"
+    assert (rows.msg, rows.args, rows.row, rows.request) == ("%d rows", (2,), [1], 7)
+    assert holds.getMessage() == "holds <class '_thread.lock'>"
+    assert "in misbehave" in failed.exc_text
+    assert capfd.readouterr().err == "in a fork\n"
+
+
+@pytest.mark.usefixtures("new_children")
+async def test_a_child_logs_between_calls_and_before_its_death(tmp_path, caplog):
+    file = tmp_path / "pid"
+    await in_process(work.log_later, file, 500)
+    await eventually(file.exists)
+    file.unlink()
+    await eventually(lambda: len(caplog.records) == 500)
+    with pytest.raises(ChildProcessError):
+        await in_process(work.log_and_die)
+    await eventually(lambda: caplog.messages[-1] == "last words")
 
 
 @on_asyncio
@@ -213,3 +350,29 @@ async def test_a_step_is_retried_after_the_death_of_its_child(tmp_path):
         parser = node.entity(Parser, "one").within(60)
         await parser.post(Parser.parse)
         assert await parser.result(Parser.parse) == 42
+
+
+@on_asyncio
+@pytest.mark.usefixtures("new_children")
+async def test_calls_begin_in_order_unless_they_waited_for_a_cancelled_one(tmp_path):
+    async def order_after_a_cancel(*, is_waiting):
+        file, order = tmp_path / str(is_waiting), []
+
+        async def ask(number):
+            order.append(await aio.in_process(abs, number))
+
+        hanging = asyncio.create_task(aio.in_process(work.until_deleted, file))
+        while not file.exists():
+            await asyncio.sleep(0.005)
+        if not is_waiting:
+            hanging.cancel()
+            await asyncio.wait([hanging])
+        tasks = [asyncio.create_task(ask(number)) for number in range(4)]
+        await asyncio.sleep(0)
+        tasks.pop(2).cancel()
+        hanging.cancel()
+        await asyncio.gather(*tasks)
+        return order
+
+    assert await order_after_a_cancel(is_waiting=True) == [3, 1, 0]
+    assert await order_after_a_cancel(is_waiting=False) == [0, 1, 3]

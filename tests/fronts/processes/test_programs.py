@@ -24,6 +24,7 @@ class Point:
     x: int
 
 def double(point):
+    assert dataclasses.fields(point)[0].type is int
     return Point(2 * point.x)
 
 def main():
