@@ -13,7 +13,7 @@ from clusterkit.net.fork_safety import keep_from_children
 from clusterkit.processes.frames import LENGTH, framed, read_frame
 from clusterkit.processes.group import ProcessGroup
 from clusterkit.processes.logs import LogReceiver
-from clusterkit.processes.serving import Program, take_permit
+from clusterkit.processes.serving import LOAD, RUN, Program, read_permit
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -66,7 +66,7 @@ class Child:
         program, self._program = self._program, b""
         self._logs.context = copy_context()
         try:
-            self._grants.send(b".")
+            self._grants.send(RUN)
             await self._send(program + framed(call), waiter)
             await self._wait(memoryview(b""), waiter)
             (length,) = LENGTH.unpack(await self._receive(LENGTH.size, waiter))
@@ -98,7 +98,7 @@ class Child:
                 else:
                     self._group.wait()  # a large process takes a while to free its memory
                     with suppress(OSError):  # the next caller tries again
-                        ready = Child()._after_imports(framed(call))  # noqa: SLF001
+                        ready = Child()._after_loading(call)  # noqa: SLF001
             finally:
                 then(ready)
 
@@ -122,12 +122,16 @@ class Child:
         for each in self._socket, self._grants, self._permits:
             each.close()
 
-    def _after_imports(self, unsent: bytes | memoryview) -> Child | None:
-        """Block until the child has loaded a call that has no permit; None if it fails to."""
+    def _after_loading(self, call: bytes) -> Child | None:
         program, self._program = self._program, b""
+        self._grants.send(LOAD)
+        return self._after_imports(program + framed(call))
+
+    def _after_imports(self, unsent: bytes | memoryview) -> Child | None:
+        """Block until the child is through with a call that it must not run; None if it fails."""
         try:
             self._socket.settimeout(IMPORT_LIMIT)
-            self._socket.sendall(program + unsent)
+            self._socket.sendall(unsent)
             read_frame(self._socket)
         except (EOFError, OSError):  # it has died, or it hangs
             self.stop()
@@ -141,7 +145,7 @@ class Child:
             await waiter.until_ready(self._socket.fileno(), to_write=bool(unsent))
         except BaseException:
             # An error from a signal handler may come anywhere. Only here is the rest known.
-            self._unsent = unsent if take_permit(self._permits) else None
+            self._unsent = unsent if read_permit(self._permits) else None
             raise
 
     async def _send(self, data: bytes, waiter: CallerWaits) -> None:

@@ -68,7 +68,7 @@ class Call:
     work: float
     timeout: float
     answered: float | None = None
-    has_new_child: bool = False
+    needs_further_child: bool = False
 
 
 @dataclass
@@ -98,7 +98,8 @@ class Child:
 
     async def ask(self, call, waiter):
         assert self.is_alive
-        call.has_new_child = trio.current_time() < self.ready
+        is_new = trio.current_time() < self.ready
+        call.needs_further_child = is_new and len(self.world.alive) > 1
         await trio.sleep_until(self.ready)
         self.has_begun = True
         await trio.sleep(call.work)
@@ -189,7 +190,7 @@ def judge(plan, rng):
     failed = [call for call in late if call.answered is None]
     # The promise `children-recover` has these two exceptions.
     if plan.start + 1.5 * plan.work > plan.timeout:
-        failed = [call for call in failed if not call.has_new_child]
+        failed = [call for call in failed if not call.needs_further_child]
         if plan.timeouts != "equal" and len(failed) < len(late):
             failed = []
     assert not failed, (plan, f"{len(failed)} of {len(late)} late calls have failed")

@@ -238,6 +238,23 @@ async def test_imports_that_never_end_fail_no_other_call(tmp_path, monkeypatch, 
     assert not work.is_running(pid)
 
 
+@Promise("children-recover")
+@pytest.mark.usefixtures("new_children")
+async def test_the_successor_of_a_killed_child_imports_in_advance(tmp_path):
+    loads, runs = tmp_path / "loads", tmp_path / "runs"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(in_process, work.until_deleted, runs, work.Slow(loads))
+        await eventually(loads.exists)
+        loads.unlink()
+        await eventually(runs.exists)
+        nursery.cancel_scope.cancel()
+    await eventually(loads.exists)
+    (successor,) = work.announced(loads)
+    loads.unlink()
+    assert await in_process(os.getpid) == successor
+    assert work.announced(runs) != [successor]
+
+
 async def test_imports_for_a_cancelled_call_hold_only_their_own_core(tmp_path):
     file = tmp_path / "pid"
     await cancel_when(file.exists, id, work.Slow(file))
@@ -352,6 +369,7 @@ async def test_a_step_is_retried_after_the_death_of_its_child(tmp_path):
         assert await parser.result(Parser.parse) == 42
 
 
+@Promise("children-recover")
 @on_asyncio
 @pytest.mark.usefixtures("new_children")
 async def test_calls_begin_in_order_unless_they_waited_for_a_cancelled_one(tmp_path):
