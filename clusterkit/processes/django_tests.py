@@ -105,6 +105,5 @@ class _CallThread(threading.Thread):
         with self._querying:
             for connection in self._connections:
                 connection.close()
-                base.close(
-                    connection
-                )  # SQLite's own `close` skips a database in memory
+                # SQLite's own `close` skips a database in memory.
+                base.close(connection)
