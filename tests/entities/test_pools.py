@@ -22,7 +22,9 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.testing import simulated
+from clusterkit.web.health import why_not_ready
 from tests.promises import Promise
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.usefixtures("own_names")
 once = simulated(seeds=[0])
@@ -164,6 +166,96 @@ async def test_a_rolling_restart_fails_no_call(sim, router):
         hosts = await outcomes(pool.within(30), router, jobs, every=0.05)
     assert set(hosts) == {"a", "b"}
     assert router.runs == Counter(range(100))
+
+
+@Promise("pool-delays-readiness", "pool-survives-rolling-restart")
+@pytest.mark.parametrize("by", ["restart", "offline"])
+@once
+async def test_a_deploy_that_waits_for_readiness_survives_slow_starts(sim, router, by):
+    pool = await cluster(sim, router)
+    router.slow.update("ab")
+
+    async def deploy():
+        for name in "ab":
+            if by == "restart":
+                await sim.stop(name)
+                await sim.restart(name)
+            else:
+                sim.nodes[name].set_online(False)
+                await trio.sleep(1)
+                sim.nodes[name].set_online(True)
+            node, began = sim.nodes[name], trio.current_time()
+            assert "no worker of the pool router has started" in why_not_ready(node)
+            await trio.sleep(1)
+            assert await sim.nodes["web"].ping(name) == "pong"
+            await eventually(lambda node=node: node.is_ready)
+            assert 20 <= trio.current_time() - began < 22
+            assert why_not_ready(node) == []
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(deploy)
+        hosts = await outcomes(pool, router, [(n, 0.3) for n in range(100)], every=0.5)
+    assert set(hosts) == {"a", "b"}
+
+
+@Promise("pool-delays-readiness")
+@once
+async def test_only_a_failed_first_start_keeps_a_host_unready(sim, router):
+    router.broken.add("a")
+    pool = await cluster(sim, router, "a")
+    host = sim.nodes["a"]
+    await trio.sleep(200)
+    assert not host.is_ready
+    router.broken.clear()
+    await eventually(lambda: host.is_ready, 11)
+
+    router.broken.add("a")
+    assert await outcomes(pool, router, [("bad",)] * 2) == ["RemoteFault"] * 2
+    await trio.sleep(30)
+    assert host.statistics().entities[0].failed_workers == 2
+    assert host.is_ready
+
+
+@Promise("pool-delays-readiness")
+@once
+async def test_a_host_waits_for_each_pool_and_answers_their_init(sim, router):
+    class Settings(clusterkit.Entity, kind="settings"):
+        @call
+        async def read(self):
+            await trio.sleep(3)
+
+    class Model(Worker, kind="model", per_host=2):
+        async def init(self):
+            await self.node.entity(Settings, "main").call(Settings.read)
+            if self.key == "2":
+                await trio.sleep_forever()
+
+    host = await sim.start("a", entities=[router, Settings, Model])
+    await trio.sleep(2)
+    assert why_not_ready(host) == ["no worker of the pool model has started"]
+    await eventually(lambda: host.is_ready, 5)
+
+
+@once
+async def test_a_host_waits_for_no_pool_that_it_does_not_run(sim, router):
+    router.broken.add("a")
+    await cluster(sim, router)
+    host = sim.nodes["a"]
+    host.set_online(False)
+    assert why_not_ready(host) == ["the node is offline"]
+    host.set_online(True)
+    assert not host.is_ready
+    await host.gossip.leave()
+    assert host.is_ready
+
+
+@once
+async def test_a_last_host_keeps_its_workers_while_it_is_offline(sim, router):
+    await cluster(sim, router, "a")
+    sim.nodes["a"].set_online(False)
+    await trio.sleep(1)
+    sim.nodes["a"].set_online(True)
+    assert (sim.nodes["a"].is_ready, router.ends) == (True, [])
 
 
 @once
@@ -313,6 +405,7 @@ async def test_a_worker_that_exits_in_init_fails_the_calls(sim):
     pool = await sim.pool(Quitter)
     with pytest.raises(ClusterError, match=r"exit\(\) in init"):
         await pool.call(Quitter.work)
+    assert not any(node.is_ready for node in sim.nodes.values())
 
 
 @once

@@ -211,7 +211,8 @@ LOCAL: Final = (
                 "empty, and tasks get no grace. It needs the package watchfiles.",
             ),
         ),
-        details="It prints `ready` once it accepts connections, and `stopped` at the "
+        details="It prints `ready` once it accepts connections and a worker of each of its "
+        "pools has started. It prints `stopped` at the "
         "end. The first signal shuts the node down in good order; it stays a member of "
         "its ring unless --on-exit says otherwise. A second signal ends it at once, "
         "with status 1. Each setting comes from its option, else from its variable "

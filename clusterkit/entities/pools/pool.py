@@ -34,6 +34,7 @@ async def keep_pool(host: EntityHost, kind: HostedKind) -> None:
             pool.sharing.ask_again()
         elif is_host and runtime.ending is None:
             host.add(kind, name)
+        kind.pool_watchers.unpark_all()
         await runtime.router.changed()
 
 
@@ -78,6 +79,13 @@ class PoolActivation(PinnedActivation):
         """Return whether a worker is past its `init`, and has not begun to stop."""
         return any(worker.state == "running" for worker in self.workers())
 
+    def note_worker(self) -> None:
+        """Note that a worker has started, or has failed to start."""
+        if self.state != "gone" and self.has_running_worker():
+            self.kind.awaits_worker = False
+            self.kind.pool_watchers.unpark_all()
+        self.sharing.note_worker()
+
     def start_error(self) -> CallError | None:
         """Return the error of a worker's latest start, if that has failed for all workers."""
         errors = [worker.start_error for worker in self.workers()]
@@ -121,6 +129,7 @@ class PoolActivation(PinnedActivation):
     async def _acquire_or_hand_over(self) -> bool:
         """Hand out calls while this node is a host; then send the rest to the other hosts."""
         self.state, mailbox, free = "resting", self.mailbox, self._free
+        self.note_worker()  # one may be left of the pool before this one
         while self.belongs_here:
             if len(self.kind.activations) <= self.size and self.needs_workers:
                 self._start_workers()
@@ -133,6 +142,7 @@ class PoolActivation(PinnedActivation):
             await self.wait(inf)
         self._refuse_all(Moved(self.destination()) if self.is_foreign() else Moved())
         self.sharing.close()
+        self.kind.awaits_worker = True
         return False
 
     def _start_workers(self) -> None:

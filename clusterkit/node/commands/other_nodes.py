@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import CallError, LinkError, NodeDown
+from clusterkit.errors import CallError, LinkError, NodeDown, NoSuchHandler
 from clusterkit.node.multi_call import Answer, gather
 from clusterkit.runtime.faults import from_fault
 
@@ -42,6 +42,17 @@ async def gather_answers(
         return await runtime.call(node, NODE, event, args, {}, timeout)
 
     return await gather(members, ask)
+
+
+async def awaited_pools(runtime: Runtime, node: str) -> list[str]:
+    """Return the pools that keep another node from being ready."""
+    try:
+        pools: list[str] = await runtime.call(
+            node, NODE, "awaited_pools", (), {}, TIMEOUT
+        )
+    except NoSuchHandler:  # it runs 0.13.0, which waits for no pool
+        return []
+    return pools
 
 
 async def expect_cast(

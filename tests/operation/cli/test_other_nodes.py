@@ -107,6 +107,7 @@ async def test_a_cast_is_sent_unchecked_if_its_node_fails_to_check_it(
     monkeypatch.setattr(assembly, "node_actor", lambda *_: BareNode())
     async with start_node("old", actors={"shop": Shop}) as old:
         await foo.meet(old.address)
+        assert (await at_foo("ping", "old")).data == "pong"
         for event in ("close", "clsoe"):
             assert (await at_foo("cast", "shop@old", event)).status == 0
         assert await foo.call("shop@old", "total") == 0

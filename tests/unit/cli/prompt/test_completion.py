@@ -34,7 +34,11 @@ def test_an_empty_line_is_completed_with_every_command():
 
 def test_a_completion_has_the_typed_part_and_an_explanation():
     assert offers("pin", KNOWN) == [
-        Offer("ping", "pin", "Check that the node answers.")
+        Offer(
+            "ping",
+            "pin",
+            "Check that the node answers, and that its pools have started.",
+        )
     ]
 
 
