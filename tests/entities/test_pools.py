@@ -13,6 +13,7 @@ import trio
 
 import clusterkit
 from clusterkit import ActorRef, Worker, aio, call, cast, feed, later
+from clusterkit.entities.pools.sharing import Sharing
 from clusterkit.errors import (
     CallTimeout,
     ClusterError,
@@ -391,6 +392,35 @@ async def test_a_host_without_a_running_worker_passes_its_calls_to_a_busy_one(
             await outcomes(pool.within(2), router, [(n,) for n in range(6)])
             == ["b"] * 6
         )
+
+
+@Promise("pool-names-init-error")
+@once
+async def test_a_call_that_comes_as_a_round_of_sharing_ends_is_passed_on(
+    sim, router, monkeypatch
+):
+    router.broken.add("a")
+    await cluster(sim, router)
+    pool, answers = sim.nodes["a"].pool(router), []
+    share_with = Sharing._share_with
+
+    async def ask():
+        answers.append(await pool.call(router.route, "job"))
+
+    async def then_call(sharing, node):
+        await share_with(sharing, node)
+        monkeypatch.setattr(Sharing, "_share_with", share_with)
+        with trio.CancelScope(shield=True):  # the round has been cancelled
+            while not sharing._pool.mailbox.queue:
+                nursery.start_soon(ask)
+                await trio.lowlevel.checkpoint()
+
+    monkeypatch.setattr(Sharing, "_share_with", then_call)
+    async with trio.open_nursery() as nursery:
+        while Sharing._share_with is then_call:
+            await ask()
+            await trio.sleep(0.1)
+    assert set(answers) == {"b"}
 
 
 @once

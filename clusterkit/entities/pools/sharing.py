@@ -102,6 +102,9 @@ class Sharing:
         while pool.mailbox.queue:
             with trio.move_on_after(ROUND) as self._round:
                 await self._ask_others()
+                # A nursery may end normally in a cancelled round. A call that has arrived
+                # since then has not been offered to the others, so it must not fail.
+                await trio.lowlevel.checkpoint_if_cancelled()
                 if (error := pool.start_error()) is not None:
                     self._answer_oldest(ALL, error)
                 elif pool.mailbox.queue:
