@@ -7,10 +7,10 @@ A peer with a current cookie dials again and *resumes* (see `link.py`), so its
 calls, casts, streams and monitors go on, however long they take.
 
 A client resumes only if both ends have offered that; see `Peer.offer_resume`. A tool such as
-`cluster-cli` makes no offer, and neither does release 0.12.0. Such a peer gets a Bye, as in a
-graceful restart. A Bye fails the calls that are under way, so it waits for a pause of `QUIET`
-seconds, within the same `drain_timeout`. A peer that has not read the offer gets no Bye, because
-it may be a client whose loop is blocked, and which resumes later.
+`cluster-cli` makes no offer. Such a peer gets a Bye, as in a graceful restart. A Bye fails the
+calls that are under way, so it waits for a pause of `QUIET` seconds, within the same
+`drain_timeout`. A peer that has not read the offer gets no Bye, because it may be a client whose
+loop is blocked, and which resumes later.
 """
 
 from __future__ import annotations

@@ -1,6 +1,5 @@
 """A rejection keeps its class and the types of its annotated attributes, on each way."""
 
-import subprocess
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -232,23 +231,3 @@ def test_the_value_of_a_member_and_a_secret_beside_it_are_not_sent():
     form = form_of(Rejected(key, SecretStr("sesame"), [Why.FUNDS, SecretStr("sesame")]))
     assert "sesame" not in repr(form)
     assert arrived(*form).args[0] is key
-
-
-READER = """
-from clusterkit import Rejected
-from clusterkit.runtime.faults import from_fault
-class Declined(Rejected): pass
-code, details, attributes = {form!r}
-error = from_fault(code, details, {{}}, [attributes])
-assert type(error) is Declined
-assert "__class__" not in vars(error)
-assert error.bare == "Why.STOLEN"
-assert (error.why, error.tiers, error.__module__) == ("Why.FUNDS", ["pro"], "__main__")
-"""
-
-
-def test_the_previous_release_reads_what_it_always_did(previous_release):
-    error = declined()
-    error.bare = Why.STOLEN
-    script = READER.format(form=form_of(error))
-    subprocess.run([sys.executable, "-c", script], cwd=previous_release, check=True)

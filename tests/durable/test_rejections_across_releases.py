@@ -52,14 +52,14 @@ async def begin(url, key, last, count):
                 await trio.sleep(0.02)
 
 
-async def finish(url, key, args):
+async def finish(url, key):
     done.clear()
     async with node_with(url, entities=[Shipment]) as node:
         shipment = node.entity(Shipment, key).within(30)
         await shipment.call(Shipment.resume)
         with pytest.raises(Rejected) as raised:
             await shipment.result(Shipment.send)
-    assert raised.value.args == args
+    assert raised.value.args == (Obstacle.STREET, "no route", 7)
     assert [deed for deed in done if deed in ("charge", "refund")] == ["refund"]
 
 
@@ -72,16 +72,17 @@ async def run_in(release, function, *args):
 
 @Promise("rejection-arrives-alike")
 @pytest.mark.parametrize("key", ["usual", "final"])
-async def test_a_saga_that_the_previous_release_has_left_stuck_goes_on(
-    store_url, previous_release, key
+async def test_a_saga_that_an_old_release_has_left_stuck_goes_on(
+    store_url, release_without_cleanups, key
 ):
     # Only a stuck saga tries a rejected step again.
-    await run_in(previous_release, begin, str(store_url), key, "ship", 2)
-    await finish(store_url, key, (Obstacle.STREET, "no route", 7))
+    await run_in(release_without_cleanups, begin, str(store_url), key, "ship", 2)
+    await finish(store_url, key)
     assert done.count("ship") == 1
 
 
-async def test_after_a_rollback_a_stored_member_is_text(store_url, previous_release):
+async def test_after_a_rollback_a_stored_member_is_a_member(
+    store_url, previous_release
+):
     await begin(store_url, "usual", "caught", 1)
-    args = "Obstacle.STREET", "no route", 7
-    await run_in(previous_release, finish, str(store_url), "usual", args)
+    await run_in(previous_release, finish, str(store_url), "usual")

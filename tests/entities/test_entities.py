@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from clusterkit import Config, Entity, GenServer, call, cast, create_client
+from clusterkit.entities.handover.protocol import Transfer
 from clusterkit.errors import (
     ActorDown,
     BadArguments,
@@ -320,11 +321,11 @@ async def test_invalid_messages_of_a_member_harm_no_host(sim):
     web, a = await hosts(sim, "a")
     await cart(web).call(Cart.add, 1)
     junk = [None, 5, "cart/", ["cart/k"], ["cart/k", [], []]]
-    junk += [["cart/k", [1], [], None], ["x/k", [], [], None]]
+    junk += [[*Transfer("cart/k", [1], [])], [*Transfer("x/k", [], [])]]
     assert await web.call("_entities@a", "take", junk) == [{}] * len(junk)
     assert set(await web.call("_entities@a", "give", junk, 1)) == {"wait"}
     await web.call(
-        "_entities@a", "give", [["cart/k", [], [b"\xc1", b"\x91\x01"], None]], 2
+        "_entities@a", "give", [[*Transfer("cart/k", [], [b"\xc1", b"\x91\x01"])]], 2
     )
     with pytest.raises(Rejected):
         await web.call("_entities@a", "take", "cart/k")

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import Config, call
-from clusterkit.entities.handover.protocol import read_transfer
+from clusterkit.entities.handover.protocol import Transfer, read_transfer
 from clusterkit.errors import MailboxFull, NotSaved, RemoteFault, StoreReadOnly
 from clusterkit.events import EntityLost
 from clusterkit.testing import simulated
@@ -201,5 +201,5 @@ async def test_it_stays_if_the_next_host_cannot_take_over_a_save(sim):
     "save", [1, [], [-1, b"", []], [True, b"", []], [1, "", []], [1, None, [""]]]
 )
 def test_a_transfer_with_an_invalid_save_is_refused(save):
-    assert read_transfer(["cart/k", [], [], None]) is not None
-    assert read_transfer(["cart/k", [], [], save]) is None
+    assert read_transfer([*Transfer("cart/k", [], [])]) is not None
+    assert read_transfer([*Transfer("cart/k", [], [], save)]) is None

@@ -635,6 +635,6 @@ def test_a_transfer_may_lack_timers_and_ignores_damaged_ones():
     whole = Transfer("alarm/k", [b"value"], [], timers=[[1.0, b"message", 5]])
     assert read_transfer([*whole]) == whole
     without = whole._replace(timers=None)
-    assert read_transfer([*whole][:4]) == without
+    assert read_transfer([*without]) == without
     for damaged in 1, [1], [[nan, b"", 5]], [[1.0, "text", 5]], [[1.0, b"", -1]]:
         assert read_transfer([*whole._replace(timers=damaged)]) == without

@@ -28,10 +28,10 @@ PATIENT = {"dead_after": 60, "down_after": 120}
 @pytest.fixture
 def baz_beside(tmp_path):
     @asynccontextmanager
-    async def start(*words, release=ROOT, **options):
+    async def start(*words, **options):
         """Yield the node foo and the process of baz, whose last argument is foo's address."""
         env = os.environ | {
-            "PYTHONPATH": f"{release}{os.pathsep}{tmp_path}",
+            "PYTHONPATH": f"{ROOT}{os.pathsep}{tmp_path}",
             "XDG_STATE_HOME": str(tmp_path),
             "CLUSTERKIT_COOKIE": COOKIE,
             "CLUSTERKIT_CONFIG_DRAIN_TIMEOUT": "1",
@@ -148,12 +148,12 @@ async def test_no_socket_stays_open_whichever_node_ends_first():
     assert [sock.fileno() for sock in held] == [-1] * 3
 
 
-async def test_no_socket_is_held_for_the_previous_release(baz_beside, previous_release):
-    plain = RUN[: RUN.index("--actor")]
-    async with baz_beside(*plain, "--meet", release=previous_release) as (foo, _):
-        await until(lambda: foo.kernel.is_connected("baz"))
-        await foo.shutdown()
-        assert not foo._runtime.departures.lifelines._held
+async def test_no_socket_is_held_for_a_member_without_the_flag_rows():
+    async with linked() as (a, b):
+        b.kernel.peers["a"].connection.session.peer_reads_rows = False
+        await b.shutdown()
+        await until(lambda: not a.kernel.is_connected("b"))
+        assert not b._runtime.departures.lifelines._held
 
 
 async def test_a_peer_that_ceases_to_answer_has_not_ended():

@@ -29,12 +29,12 @@ _UNCHANGED: Final = {
 def outcome_text(outcome: Row) -> str:
     """Return what an action has done, and what the operator may not expect after it."""
     action, state, handlers = outcome["action"], outcome["state"], outcome["handlers"]
-    verbs = _UNCHANGED if outcome["changed"] is False else _DONE
+    verbs = _DONE if outcome["changed"] else _UNCHANGED
     text = f"{outcome['actor']}@{outcome['node']} {verbs[action]}"
     if action == "pause" and handlers:
         noun = "handler is" if handlers == 1 else "handlers are"
         return f"{text}; {handlers} {noun} still running"
-    if action not in ("pause", "stop") and state not in ("running", None):
+    if action not in ("pause", "stop") and state != "running":
         return f"{text}; it is {state}"
     return text
 

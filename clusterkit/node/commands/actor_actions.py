@@ -45,10 +45,7 @@ def action_command(action: str) -> CallHandler[Any, ..., Any]:
         order = "force_stop" if action == "stop" and force is True else action
         by = f"{user!s:.100} ({tool.name})".lstrip()
         outcome = await overview_of(server.node).act(order, member, actor, by=by)
-        about = {"action": action, "actor": actor, "node": member}
-        return about | {
-            key: outcome.get(key) for key in ("state", "changed", "handlers")
-        }
+        return {"action": action, "actor": actor, "node": member} | outcome
 
     handler.__name__ = ON_ACTORS[action].handler
     return command(handler)

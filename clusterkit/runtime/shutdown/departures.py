@@ -43,7 +43,7 @@ class PeerShutdown:
     Attributes:
         heard_at: When this node has last learnt something of it.
         is_complete: Whether its actors have ended.
-        account: None before that, and from a peer of 0.12.0.
+        account: None before that.
         seen: The state that its lifeline shows; None if there has been none.
     """
 
@@ -118,8 +118,6 @@ class Departures:
         """Return `ending`, `stopped`, or `unknown` if this node cannot see the end."""
         if self.is_connected(departure):
             return "ending"
-        if departure.is_complete and departure.account is None:
-            return "stopped"  # 0.12.0 holds no lifeline
         return departure.seen or "unknown"
 
 

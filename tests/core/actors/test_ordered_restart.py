@@ -12,7 +12,6 @@ from clusterkit.errors import (
     ActorDown,
     CallTimeout,
     ClusterError,
-    Rejected,
     RemoteFault,
 )
 from clusterkit.node.overview.overview import overview_of
@@ -424,30 +423,16 @@ def test_the_init_of_an_entity_has_an_age():
     simulate(main)
 
 
-@pytest.mark.parametrize(
-    ("answer", "error", "text"),
-    [
-        (None, CallTimeout, "b has not answered within 23 s"),
-        ("w has not restarted yet: it waits", CallTimeout, None),
-        ("w has stopped instead; see the log", Rejected, None),
-    ],
-    ids=["silent", "late", "refused"],
-)
-def test_an_error_does_not_name_the_call_between_the_nodes(
-    monkeypatch, answer, error, text
-):
-    async def without_code(queries, caller, *_):  # as 0.12.0 answers
-        if answer:
-            origin, refusal = caller.origin, Rejected(answer)
-            queries._runtime.inbound_calls.fail(origin, caller._record, refusal)
-            origin.flush()
+def test_an_error_does_not_name_the_call_between_the_nodes(monkeypatch):
+    async def silent(*_):
+        pass
 
-    monkeypatch.setattr("clusterkit.node.overview.queries.Queries._act", without_code)
+    monkeypatch.setattr("clusterkit.node.overview.queries.Queries._act", silent)
 
     async def main(sim):
         a, _ = await form(sim, "ab")
-        with pytest.raises(error) as raised:
+        with pytest.raises(CallTimeout) as raised:
             await actions(a)("restart")
-        assert str(raised.value) == (text or answer)
+        assert str(raised.value) == "b has not answered within 23 s"
 
     simulate(main)

@@ -7,7 +7,7 @@ from clusterkit import DurableEntity, call
 
 Status = Enum("Status", "NEW PAID SHIPPED")
 Carrier = Enum("Carrier", {"POST": "post"}, type=str)
-"""For such an enum, a host of 0.12.0 refuses a history without the entry `=members`."""
+"""For such an enum, a host refuses a history without the entry `=members`."""
 
 
 @dataclass

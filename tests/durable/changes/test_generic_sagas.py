@@ -1,4 +1,4 @@
-"""A saga gets all members that a type checker reads, unless the previous release has started it.
+"""A saga gets all members that a type checker reads, unless 0.12.0 has started it.
 
 `python -m tests.durable.changes.test_generic_sagas FOLDER` writes files for a new format.
 The runs in `generic_format1` have the mark `**` of 0.12.0, and those in `generic_format2` `**+`.
@@ -69,7 +69,7 @@ async def test_a_run_of_the_previous_release_bills_nothing_again(
     code = f"import sys, trio; sys.path[:0] = {paths}; from {__name__} import begin"
     command = [sys.executable, "-c", f"{code}; trio.run(begin, {str(sqlite_url)!r})"]
     await trio.run_process(command, stdin=subprocess.DEVNULL)
-    assert await finish(sqlite_url) == PLAIN
+    assert await finish(sqlite_url) == MEMBERS
 
 
 @Promise("old-data-opens")

@@ -1,8 +1,6 @@
 """A saga's message to a durable entity takes effect once, although it is in no step."""
 
 import asyncio  # noqa: TID251
-import subprocess
-import sys
 from contextlib import nullcontext, suppress
 from functools import partial
 
@@ -308,11 +306,3 @@ def test_only_a_valid_replay_key_counts(key):
     header, _ = unwrap([[*HEADER, key, "a later field"]])
     expected = (key, True) if key == "replay" else (None, False)
     assert (header.key, header.has_replay_key) == expected
-
-
-def test_the_previous_release_stores_no_answer_for_a_replay_key(previous_release):
-    script = (
-        "from clusterkit.wire.durable_call import unwrap\n"
-        f"assert unwrap([{[*HEADER, 'replay']}])[0].key is None"
-    )
-    subprocess.run([sys.executable, "-c", script], cwd=previous_release, check=True)

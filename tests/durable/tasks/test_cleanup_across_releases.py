@@ -1,4 +1,4 @@
-"""A cancelled saga's cleanup goes on in another process, and a rollback ends the saga."""
+"""A cancelled saga's cleanup goes on in another process, and in another release."""
 
 import subprocess
 import sys
@@ -85,13 +85,11 @@ async def test_the_next_host_finishes_the_cleanup(store_url):
     await finish(store_url, ["remove", "cancelled"])
 
 
-async def test_a_saga_of_the_previous_release_cleans_up(store_url, previous_release):
-    await run_in(previous_release, begin, str(store_url), False)
+async def test_a_saga_of_an_old_release_cleans_up(store_url, release_without_cleanups):
+    await run_in(release_without_cleanups, begin, str(store_url), False)
     await finish(store_url, ["save", "remove", "cancelled"])
 
 
-async def test_after_a_rollback_the_saga_ends_without_a_step(
-    store_url, previous_release
-):
+async def test_the_cleanup_goes_on_after_a_rollback(store_url, previous_release):
     await begin(store_url, cancels=True)
-    await run_in(previous_release, finish, str(store_url), ["cancelled"])
+    await run_in(previous_release, finish, str(store_url), ["remove", "cancelled"])

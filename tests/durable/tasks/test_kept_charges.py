@@ -1,4 +1,4 @@
-"""Sagas whose steps lack the note `work` go on, and 0.12.0 goes on with those that have it.
+"""Sagas whose steps lack the note `work` go on, and a rollback frees a saga that is stuck.
 
 `python -m tests.durable.tasks.test_kept_charges FOLDER` writes files for a new format. Those in
 `charges_format1` are from 0.12.0.

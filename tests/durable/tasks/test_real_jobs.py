@@ -69,7 +69,6 @@ async def test_a_run_with_its_own_key_ends_after_a_rollback(
         own_posts.set(None)  # as another caller
         await mail.call(cls.approve)
         assert await mail.result(cls.send) == "ann"
-        # The previous release gives this post no key, so its run is the latest run.
         await mail.post(cls.send, "bob")
         assert await mail.result(cls.send) == "bob"
 

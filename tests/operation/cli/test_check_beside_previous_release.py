@@ -65,7 +65,7 @@ async def test_both_releases_describe_each_form_alike(tmp_path, previous_release
     ]
     for old, new in zip(theirs, ours, strict=True):
         assert differences(old, new) == differences(new, old) == []
-        ignored = {"known": None, "is_pool": None}  # 0.12.0 has no pools
+        ignored = {"known": None}
         assert old["deep"] | ignored == new["deep"] | ignored
 
 

@@ -1,16 +1,9 @@
-"""`services`, `channels` and `masters`, and the newer commands beside the previous release."""
+"""`services`, `channels` and `masters`."""
 
 from __future__ import annotations
 
-import sys
-from subprocess import PIPE
-
-import pytest
 import trio
 
-from clusterkit.node.commands.specs.actors import ON_ACTORS, SHARED
-from tests.durable.hosts import environment
-from tests.operation.cli.conftest import COOKIE
 from tests.operation.cli.listings import eventually
 
 
@@ -58,39 +51,3 @@ async def test_each_node_lists_what_it_knows(at_foo, foo, start_node, monkeypatc
         ]
         assert (await at_foo("channels", "bar")).data[0]["pattern"] == "orders.*"
         assert (await at_foo("masters", "bar")).data[0]["epoch"] == epoch
-
-
-@pytest.fixture
-async def old_port(foo, previous_release, tmp_path, nursery):
-    """The port of `old`, a member that runs the previous release."""
-    command = [sys.executable, "-m", "clusterkit", "run", "old", "--port", "0"]
-    command += ["--actor", "a=clusterkit:GenServer"]
-
-    async def run(task_status):
-        await trio.run_process(
-            command,
-            env=environment(previous_release) | {"CLUSTERKIT_COOKIE": COOKIE},
-            cwd=tmp_path,
-            stdout=PIPE,
-            check=False,
-            task_status=task_status,
-        )
-
-    process = await nursery.start(run)
-    address = (await process.stdout.receive_some()).decode().split()[1]
-    await foo.meet(address)
-    return address.rpartition(":")[2]
-
-
-async def test_the_previous_release_is_named_as_the_cause(at_foo, cli, old_port):
-    listings = [row.name for row in SHARED]
-    for ran in [
-        *[await cli("-p", old_port, name, "a") for name in ON_ACTORS],
-        *[await cli("-p", old_port, name) for name in listings],
-        *[await at_foo(name, "a@old") for name in ("start", "stop")],
-        *[await at_foo(name, "old") for name in listings],
-    ]:
-        assert ran.status
-        assert "old runs another release of clusterkit" in ran.err
-    for action, text in [("pause", "is paused"), ("restart", "has restarted")]:
-        assert (await at_foo(action, "a@old", terminal=True)).out == f"a@old {text}\n"

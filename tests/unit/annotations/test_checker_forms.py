@@ -51,7 +51,7 @@ def the_restorer_of_members(shop, plan, call):
     assert repr(restorer_of(shop)(*call("pro"))) == repr(call(plan.PRO))
 
 
-def a_run_of_the_previous_release(shop, _, call):
+def a_run_of_an_old_release(shop, _, call):
     restore = restorer_of(shop, runtime_only=True)
     assert restore is None or repr(restore(*call("pro"))) == repr(call("pro"))
 
@@ -72,7 +72,7 @@ def the_prompt(shop, plan, call):
 
 READERS = [
     the_restorer_of_members,
-    a_run_of_the_previous_release,
+    a_run_of_an_old_release,
     check_arguments,
     the_prompt,
 ]

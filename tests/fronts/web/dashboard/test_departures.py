@@ -227,7 +227,7 @@ def test_a_shutdown_that_outlasts_the_hour_is_still_ending(monkeypatch):
 
 @pytest.mark.parametrize("account", [(1,), (-1, 0), ("1", [])], ids=str)
 def test_an_invalid_account_is_ignored(account):
-    text = "has closed its links; its release reports no exit and no lost casts"
+    text = "was cut off or killed while it was ending; it may still run"
 
     async def main(sim):
         foo, _, baz = await ring(sim, on_exit="stay")

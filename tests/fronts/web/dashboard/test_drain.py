@@ -102,5 +102,5 @@ def test_a_process_that_is_killed_meanwhile_is_not_called_stopped(page):
 def test_a_node_of_the_previous_release_is_ending_too(page, previous_release):
     with ending(page, "drain", environment(previous_release)) as (baz, row):
         finish(baz)
-        expect(row).to_contain_text("its release reports no exit")
+        expect(row).to_contain_text("has stopped, and lost 22 casts")
         assert baz.wait(60) == 0
