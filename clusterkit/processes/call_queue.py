@@ -6,9 +6,10 @@ and that would never end. Two rules prevent it, although no caller says when it 
 
 1. The queue *turns round*: the calls that came after the cancelled one go newest first. Those
    that came before it have proved more patient, and keep their places. So nobody starves.
-2. A call of that queue is *deferred* while it is about as old as the cancelled one became. It
-   then either gives up without harm, or proves more patient. Without this rule the turned queue
-   would still end at its oldest callers, and a slow start would let a new queue grow.
+2. If two such calls in a row are cancelled at similar ages, the later age is taken for a
+   timeout, and a call of that queue is *deferred* while it is about as old. It then either gives
+   up without harm, or proves more patient. Without this rule the turned queue would still end at
+   its oldest callers, and a slow start would let a new queue grow.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from math import inf
 from typing import Final
 
 LONGEST_MARGIN: Final = 10.0
-"""The most seconds by which two ages may differ and count as the same. A core may idle meanwhile."""
+"""Bounds the seconds for which a core may stay idle beside a deferred call."""
 
 Claim = Future[None]
 """It is done once its caller has a core."""
@@ -31,7 +32,8 @@ class CallQueue:
     def __init__(self) -> None:
         self._waiting: OrderedDict[Claim, float] = OrderedDict()
         self._deferred: dict[Claim, float] = {}
-        self._turned, self._fatal_age, self._margin = -inf, inf, 0.0
+        self._turned, self._timeout = -inf, inf
+        self._work = 0.0
 
     def __bool__(self) -> bool:
         return bool(self._waiting or self._deferred)
@@ -39,7 +41,12 @@ class CallQueue:
     @property
     def deferral(self) -> float | None:
         """The seconds after which to call `resume`; None if no claim is deferred."""
-        return 2 * self._margin if self._deferred else None
+        return self._margin if self._deferred else None
+
+    @property
+    def _margin(self) -> float:
+        """The seconds by which two ages may differ, and count as the same."""
+        return min(2 * self._work, self._timeout / 2, LONGEST_MARGIN)
 
     def add(self, claim: Claim, now: float) -> None:
         """Let a claim wait behind all others."""
@@ -54,7 +61,7 @@ class CallQueue:
         """Take the claim that gets the next core."""
         while self._waiting:
             claim, arrival = self._waiting.popitem(last=False)
-            distance = abs(now - arrival - self._fatal_age)
+            distance = abs(now - arrival - self._timeout)
             if arrival > self._turned or distance >= self._margin:
                 return claim
             self._deferred[claim] = arrival
@@ -72,12 +79,13 @@ class CallQueue:
         self.resume()
 
     def note_answer(self, seconds: float) -> None:
-        """Let the margin of an age be twice the time that the longer recent calls have taken."""
-        self._margin = min(max(2 * seconds, 0.9 * self._margin), LONGEST_MARGIN)
+        """Learn how long the longer ones of the recent calls take."""
+        self._work = max(seconds, 0.9 * self._work)
 
     def turn_round(self, arrival: float, age: float, now: float) -> None:
         """Take note of a call that arrived at `arrival`, and was cancelled at that `age`."""
-        self._turned, self._fatal_age = now, age
+        is_timeout = age / 2 < self._timeout < 2 * age
+        self._turned, self._timeout = now if is_timeout else -inf, age
         claims = [*self._waiting.items()]
         claims.sort(
             key=lambda it: (False, it[1]) if it[1] <= arrival else (True, -it[1])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import pickle  # noqa: TID251 - only between a process and its own child
 import socket
 import threading
@@ -25,6 +26,16 @@ IMPORT_LIMIT: Final = 300.0
 
 _SERVE: Final = "from clusterkit.processes.serving import serve; serve()"
 
+_STARTING: Final = threading.RLock()
+"""Makes a fork wait while a thread starts a child. That start would wait for the fork's end,
+because the fork would inherit a pipe of `Popen`."""
+
+os.register_at_fork(
+    before=_STARTING.acquire,
+    after_in_parent=_STARTING.release,
+    after_in_child=_STARTING.release,
+)
+
 
 class Child:
     """One process, and the sockets to it.
@@ -42,7 +53,7 @@ class Child:
         self._program = framed(pickle.dumps(Program.current()))
         self._unsent: memoryview | None = None  # of a call whose permit was taken back
         self.has_answered = False
-        with ExitStack() as on_error, ExitStack() as always:
+        with _STARTING, ExitStack() as on_error, ExitStack() as always:
             self._socket, calls = _pair(on_error, always)
             logs, their_logs = _pair(on_error, always)
             self._grants, self._permits = _pair(on_error, on_error)
@@ -51,6 +62,8 @@ class Child:
             theirs = [each.fileno() for each in (calls, self._permits, their_logs)]
             self._group = ProcessGroup(["-c", _SERVE], theirs)
             on_error.pop_all()
+            for own in self._socket, logs, self._grants, self._permits:
+                keep_from_children(own)
         self._logs = LogReceiver(logs)
 
     @property
@@ -175,6 +188,6 @@ def _pair(first: ExitStack, second: ExitStack) -> tuple[socket.socket, socket.so
     """Return two connected sockets that block, and let each stack close one of them."""
     pair = socket.socketpair()
     for stack, end in zip((first, second), pair, strict=True):
-        keep_from_children(stack.enter_context(end))
+        stack.enter_context(end)
         end.setblocking(True)  # noqa: FBT003 - despite `setdefaulttimeout`
     return pair

@@ -18,11 +18,10 @@ import sys
 from dataclasses import dataclass, field
 from random import Random
 
-import pytest
 import trio
 from trio.testing import MockClock
 
-from clusterkit.processes import children
+from clusterkit.processes.children import ChildPool
 
 RECOVERY, PATIENCE = 4, 7
 """The rounds after the trouble until all is well, and those that a patient caller may wait."""
@@ -157,7 +156,7 @@ def draw_calls(plan, rng, begin, end):
     return sorted(calls, key=lambda call: call.arrival)
 
 
-async def play(plan, calls, patch):
+async def play(plan, calls):
     async def ask(call):
         with trio.move_on_after(call.timeout):
             await pool.ask(call, Waiter())
@@ -165,11 +164,12 @@ async def play(plan, calls, patch):
 
     async with trio.open_nursery() as nursery:
         world, zero = World(plan, nursery), trio.current_time()
-        patch.setattr(children, "Child", lambda: Child(world))
-        patch.setattr(children, "call_later", world.call_later)
-        patch.setattr(children, "monotonic", trio.current_time)
-        patch.setattr(children, "usable_cores", lambda: plan.cores)
-        pool = children.ChildPool()
+        pool = ChildPool(
+            lambda: plan.cores,
+            lambda: Child(world),
+            trio.current_time,
+            world.call_later,
+        )
         for call in calls:
             await trio.sleep_until(zero + call.arrival)
             nursery.start_soon(ask, call)
@@ -180,8 +180,7 @@ def judge(plan, rng):
     begin = 2 * plan.round
     calm = begin + plan.length
     calls = draw_calls(plan, rng, begin, calm + (RECOVERY + 4) * plan.round)
-    with pytest.MonkeyPatch.context() as patch:
-        trio.run(play, plan, calls, patch, clock=MockClock(autojump_threshold=0))
+    trio.run(play, plan, calls, clock=MockClock(autojump_threshold=0))
 
     for call in calls:
         if call.timeout == math.inf:

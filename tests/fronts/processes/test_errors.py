@@ -2,6 +2,7 @@
 
 import builtins
 import json
+import smtplib
 import subprocess
 import urllib.error
 from dataclasses import dataclass
@@ -87,6 +88,7 @@ ERRORS = {name: with_constructor(base)(row=7) for name, base in BASES.items()} |
     "own way": OwnWayError(lambda: 1),
     "json": raised_by(json.loads, "{"),
     "process": subprocess.CalledProcessError(returncode=1, cmd=["a"], output=b"b"),
+    "mail": smtplib.SMTPSenderRefused(550, b"no", "a@example.com"),
     "url": urllib.error.URLError("refused"),
 }
 FIELDS = "args", "row", "code", "errno", "filename", "lineno", "value", "exceptions"

@@ -6,6 +6,7 @@ import os
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from contextvars import ContextVar
 
 import pytest
@@ -26,11 +27,12 @@ from clusterkit import (
 )
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.processes import calls, child, children
+from clusterkit.processes.group import ProcessGroup
 from clusterkit.testing import simulated
 from tests.fronts.aio.running import on_asyncio
 from tests.fronts.processes import work
 from tests.promises import Promise
-from tests.waiting import eventually
+from tests.waiting import TIMEOUT, eventually
 
 FAILURES = {
     "rejects": (Rejected, "no"),
@@ -42,15 +44,32 @@ FAILURES = {
 }
 
 
+@contextmanager
+def own_pool(cores):
+    pool = children.ChildPool(lambda: cores)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(calls, "CHILDREN", pool)
+        yield
+    trio.run(eventually, lambda: pool._free_cores == cores)  # successors have started
+    pool.stop_idle()
+
+
 @pytest.fixture(autouse=True, scope="module")
 def two_cores():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(children, "usable_cores", lambda: 2)
-        children.CHILDREN.stop_idle()
-        children.CHILDREN.forget()
+    with own_pool(2):
         yield
-    children.CHILDREN.stop_idle()
-    children.CHILDREN.forget()
+
+
+@pytest.fixture
+def one_new_child():
+    with own_pool(1):
+        yield
+
+
+@pytest.fixture
+def two_new_children():
+    with own_pool(2):
+        yield
 
 
 async def check_outcomes(in_process):
@@ -181,17 +200,6 @@ async def test_cancelled_calls_free_their_cores(tmp_path):
         await asyncio.sleep(0.005)
 
 
-@pytest.fixture
-def new_children():
-    """Gives the test children of its own, which have started after its settings."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(children, "usable_cores", lambda: 1)
-        pool = children.ChildPool()
-        patch.setattr(calls, "CHILDREN", pool)
-        yield pool
-    pool.stop_idle()
-
-
 async def cancel_when(condition, *call):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(in_process, *call)
@@ -200,7 +208,7 @@ async def cancel_when(condition, *call):
 
 
 @Promise("cancel-spares-imports")
-@pytest.mark.usefixtures("new_children")
+@pytest.mark.usefixtures("one_new_child")
 async def test_a_cancel_before_the_function_spares_the_child(tmp_path):
     file, ran = tmp_path / "pid", tmp_path / "ran"
     await cancel_when(file.exists, work.touch, ran, work.Slow(file))
@@ -211,7 +219,8 @@ async def test_a_cancel_before_the_function_spares_the_child(tmp_path):
 
 
 @Promise("cancel-spares-imports")
-async def test_a_cancel_amid_a_large_argument_spares_the_child(new_children, tmp_path):
+@pytest.mark.usefixtures("one_new_child")
+async def test_a_cancel_amid_a_large_argument_spares_the_child(tmp_path):
     pid = await in_process(os.getpid)
     os.kill(pid, signal.SIGSTOP)
     async with trio.open_nursery() as nursery:
@@ -225,7 +234,7 @@ async def test_a_cancel_amid_a_large_argument_spares_the_child(new_children, tmp
 
 @Promise("child-fails-alone")
 @pytest.mark.parametrize("end", ["dies", "hangs"])
-@pytest.mark.usefixtures("new_children")
+@pytest.mark.usefixtures("one_new_child")
 async def test_imports_that_never_end_fail_no_other_call(tmp_path, monkeypatch, end):
     file = tmp_path / "pid"
     if end == "hangs":
@@ -239,7 +248,7 @@ async def test_imports_that_never_end_fail_no_other_call(tmp_path, monkeypatch, 
 
 
 @Promise("children-recover")
-@pytest.mark.usefixtures("new_children")
+@pytest.mark.usefixtures("one_new_child")
 async def test_the_successor_of_a_killed_child_imports_in_advance(tmp_path):
     loads, runs = tmp_path / "loads", tmp_path / "runs"
     async with trio.open_nursery() as nursery:
@@ -264,7 +273,7 @@ async def test_imports_for_a_cancelled_call_hold_only_their_own_core(tmp_path):
     file.unlink()
 
 
-@pytest.mark.usefixtures("new_children")
+@pytest.mark.usefixtures("one_new_child")
 def test_a_function_begins_while_the_loop_of_its_caller_is_busy(tmp_path):
     async def main():
         call = asyncio.create_task(aio.in_process(work.touch, tmp_path / "ran"))
@@ -275,9 +284,32 @@ def test_a_function_begins_while_the_loop_of_its_caller_is_busy(tmp_path):
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("one_new_child")
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+async def test_a_fork_waits_for_the_start_of_a_successor(tmp_path, monkeypatch):
+    def start(*args):
+        events.append("begun")
+        forking.wait(TIMEOUT)
+        group = ProcessGroup(*args)
+        events.append("started")
+        return group
+
+    await in_process(os.getpid)
+    events, forking, file = [], threading.Event(), tmp_path / "pid"
+    monkeypatch.setattr(child, "ProcessGroup", start)
+    await cancel_when(file.exists, work.until_deleted, file)
+    await eventually(lambda: events)
+    forking.set()
+    if not (pid := os.fork()):
+        os._exit(len(events))
+    _, status = await trio.to_thread.run_sync(os.waitpid, pid, 0)
+    assert os.waitstatus_to_exitcode(status) == 2
+    assert await in_process(abs, -1) == 1
+
+
+@pytest.mark.usefixtures("two_new_children")
 async def test_all_idle_children_end_but_the_last_used(tmp_path, monkeypatch):
     monkeypatch.setattr(children, "IDLE_LIMIT", 0.01)
-    monkeypatch.setattr(calls, "CHILDREN", pool := children.ChildPool())
     file = tmp_path / "pid"
     async with trio.open_nursery() as nursery:
         nursery.start_soon(in_process, work.until_deleted, file)
@@ -286,11 +318,10 @@ async def test_all_idle_children_end_but_the_last_used(tmp_path, monkeypatch):
         file.unlink()
     await eventually(lambda: not work.is_running(spare))
     assert await in_process(os.getpid) == last
-    pool.stop_idle()
 
 
 @pytest.mark.parametrize(("chosen", "seen"), [(None, "1"), ("8", "8")])
-@pytest.mark.usefixtures("new_children")
+@pytest.mark.usefixtures("one_new_child")
 def test_a_child_computes_on_one_thread_by_default(monkeypatch, chosen, seen):
     monkeypatch.delenv("OMP_NUM_THREADS", raising=False)
     if chosen:
@@ -299,7 +330,7 @@ def test_a_child_computes_on_one_thread_by_default(monkeypatch, chosen, seen):
     assert os.getenv("OMP_NUM_THREADS") == chosen
 
 
-@pytest.mark.usefixtures("new_children")
+@pytest.mark.usefixtures("one_new_child")
 async def test_a_call_returns_after_its_records_are_logged(tmp_path, caplog, capfd):
     def add_request(record):
         record.request = request.get(None)
@@ -312,15 +343,19 @@ async def test_a_call_returns_after_its_records_are_logged(tmp_path, caplog, cap
         await in_process(work.log_in_many_ways, tmp_path / "log")
     finally:
         caplog.handler.removeFilter(add_request)
-    own, rows, holds, failed = caplog.records
+    own, rows, holds, parts, failed = caplog.records
     assert (tmp_path / "log").read_text() == f"{own.getMessage()}\n"
     assert (rows.msg, rows.args, rows.row, rows.request) == ("%d rows", (2,), [1], 7)
-    assert holds.getMessage() == "holds <class '_thread.lock'>"
+    assert holds.args[1]["password"] == "a"  # so a filter can hide it
+    assert holds.getMessage().startswith(
+        "holds Fraction(1, 2) {'password': 'a', 'in': [P"
+    )
+    assert parts.getMessage() == "2 parts"
     assert "in misbehave" in failed.exc_text
     assert capfd.readouterr().err == "in a fork\n"
 
 
-@pytest.mark.usefixtures("new_children")
+@pytest.mark.usefixtures("one_new_child")
 async def test_a_child_logs_between_calls_and_before_its_death(tmp_path, caplog):
     file = tmp_path / "pid"
     await in_process(work.log_later, file, 500)
@@ -371,7 +406,7 @@ async def test_a_step_is_retried_after_the_death_of_its_child(tmp_path):
 
 @Promise("children-recover")
 @on_asyncio
-@pytest.mark.usefixtures("new_children")
+@pytest.mark.usefixtures("one_new_child")
 async def test_calls_begin_in_order_unless_they_waited_for_a_cancelled_one(tmp_path):
     async def order_after_a_cancel(*, is_waiting):
         file, order = tmp_path / str(is_waiting), []

@@ -39,3 +39,18 @@ def test_a_caller_that_has_outlasted_a_cancelled_one_keeps_its_place():
         queue.add(claim, arrival)
     queue.turn_round(arrival=1.5, age=3.5, now=5)
     assert [claims.index(queue.pop(5)) for _ in claims] == [0, 1, 4, 3, 2]
+
+
+def test_only_a_repeated_age_defers_calls_and_for_less_than_that_age():
+    queue, (first, second) = CallQueue(), (Claim(), Claim())
+    queue.note_answer(60)
+    queue.add(first, 0.01)
+    queue.add(second, 0.01)
+    queue.turn_round(arrival=0, age=1, now=1)
+    assert queue.pop(1) is first
+    queue.turn_round(arrival=0, age=1.1, now=1.1)
+    assert queue.pop(1.1) is None
+    now = 1.1 + queue.deferral + 0.02
+    queue.resume()
+    assert now < 2
+    assert queue.pop(now) is second

@@ -103,6 +103,28 @@ def test_a_function_without_a_file_is_refused(tmp_path):
     assert "to a module" in output_of(tmp_path, "-c", SCRIPT + "main()")[1]
 
 
+LOGGING = """
+import logging, logging.config, sys
+from clusterkit import blocking
+
+logging.config.dictConfig({"version": 1})  # it disables the loggers that exist
+logging.basicConfig(stream=sys.stdout, format="%(exc_info).7s")
+logger = logging.getLogger("script")
+
+def fail():
+    logger.info("", exc_info=KeyError())
+
+def main():
+    logger.setLevel(logging.INFO)
+    blocking.in_process(fail)
+"""
+
+
+def test_a_child_keeps_the_handlers_that_its_imports_make(tmp_path):
+    (tmp_path / "script.py").write_text(LOGGING + GUARD + "main()")
+    assert output_of(tmp_path, "script.py") == ("(<class\nKeyError\n", "")
+
+
 def test_a_child_can_import_models(tmp_path):
     pytest.importorskip("django")
     apps = 'INSTALLED_APPS = ["django.contrib.contenttypes"]'
