@@ -264,6 +264,10 @@ class EpollDriver(Driver):
                     self._wake()
         return task is not None and task.cancelling() > 0
 
+    def call_soon(self, function: Callable[[], None]) -> None:
+        """Call a function once the loop has run the callbacks that are ready now."""
+        self.loop.call_soon(function, context=self._context)
+
     def _wake(self) -> None:
         self._has_work = True
         if not (self.is_awake or self._is_queued):

@@ -93,6 +93,7 @@ class Guest(NodeThread):
         binding.bridge.driver = self._shared.driver
         if isinstance(driver := self._shared.driver, EpollDriver):
             binding.bridge.as_trio = driver.as_trio
+            runtime.runs.after_pass = driver.call_soon
         if self._given.observe is not None:
             self._given.observe(runtime)
 
