@@ -8,6 +8,11 @@ Each seed draws its front, whether its handlers await, whether the stateful clas
 and some of `FEATURES`. A handler shares an object only in its last change, since Python itself
 shares it until the handler ends. A handler that refuses has changed nothing, since only a
 durable entity would undo that.
+
+With the feature "own call", a concurrent handler may hold a part of the state while it calls
+its own entity, by one of `ROUTES`. That is its first statement, since the call keeps all changes
+up to it. The durable class has no concurrent handlers, and only makes the change. The hosts
+of such a seed send local messages as real ones do, since only that way reaches the shortcuts.
 """
 
 import asyncio  # noqa: TID251 - entities of both fronts
@@ -19,16 +24,19 @@ from copy import deepcopy
 from dataclasses import dataclass, field, is_dataclass
 from functools import cache
 from random import Random
+from unittest.mock import patch
 
 import trio
 
 import clusterkit
-from clusterkit import Rejected, aio, call
+from clusterkit import GenServer, Rejected, aio, call
+from clusterkit.cluster.platform import Platform
 from clusterkit.errors import ClusterError, RemoteFault
 from clusterkit.testing import simulate
 from tests.durable.world import play_seeds
 
-FEATURES = "rejected", "bug", "misfit", "constant", "twice", "index", "poll"
+FEATURES = "rejected", "bug", "misfit", "constant", "twice", "index", "poll", "own call"
+ROUTES = "directly", "through an actor", "in a generator"
 CHANGES = {
     "add": 2,
     "count": 2,
@@ -85,6 +93,11 @@ def rebuilt(value):
     return [*map(rebuilt, value)] if isinstance(value, list) else value
 
 
+def held_list(state, n):
+    lists = [state.tags, state.plan.extras, *state.notes.values()]
+    return lists[n % len(lists)]
+
+
 def change(owner, step, n, line):
     """Run one statement of a handler. `owner.index` is None unless the seed has an index."""
     state, index = owner.state, owner.index
@@ -110,6 +123,8 @@ def change(owner, step, n, line):
             state.notes.setdefault(f"n{n % 2}", []).append(f"x{n}")
         case "extra":
             state.plan.extras.append(f"e{n}")
+        case _ if step in ROUTES:
+            held_list(state, n).append(f"h{n}")
         case "total":
             state.total += n
         case "constant":
@@ -133,6 +148,8 @@ def change(owner, step, n, line):
 def drawn_handler(rng, features):
     """Return the statements of a handler, each with a number."""
     steps = rng.choices([*CHANGES], [*CHANGES.values()], k=rng.randrange(4))
+    if "own call" in features and rng.random() < 0.5:
+        steps.insert(0, rng.choice(ROUTES))
     shares = [step for name in SHARES if name in features for step in SHARES[name]]
     endings = sorted(features & {"rejected", "bug", "misfit"})
     for choices in shares, endings:
@@ -168,6 +185,18 @@ class Oracle:
         return rebuilt(self.state)
 
 
+class Touched:
+    @call
+    def touch(self):
+        pass
+
+
+class Mirror(GenServer):
+    @call
+    async def touch(self, ref):
+        await ref.call(Touched.touch)
+
+
 def entity_class(base, kind, features, sleep):
     class Ledger(base[LedgerState], kind=kind):
         async def init(self):
@@ -195,16 +224,36 @@ def entity_class(base, kind, features, sleep):
         def get(self) -> LedgerState:
             return self.state
 
-    if kind == "durable" or "poll" not in features:
+    if kind == "durable" or not features & {"poll", "own call"}:
         return Ledger
 
-    class Polled(Ledger, kind=kind):
+    class Concurrent(Touched, Ledger, kind=kind):
+        async def touches(self):
+            yield await self.ref.call(Concurrent.touch)
+
+        @call(concurrent=True)
+        async def calling_itself(
+            self, steps: list[tuple[str, int]], line: LedgerLine
+        ) -> LedgerState:
+            route, n = steps[0]
+            held = held_list(self.state, n)
+            if route == "directly":
+                await self.ref.call(Concurrent.touch)
+            elif route == "through an actor":
+                await self.node.ref(Mirror, "mirror").call(Mirror.touch, self.ref)
+            else:
+                async for _ in self.touches():
+                    pass
+            held.append(f"h{n}")
+            del held
+            return self.at_once(steps[1:], line)
+
         @call(concurrent=True)
         async def poll(self):
             await sleep(0.13)
             return len(self.state.tags)
 
-    return Polled
+    return Concurrent
 
 
 class World:
@@ -239,7 +288,11 @@ class World:
             entities = [c for k, c in self.classes.items() if self.stores[k] == store]
             for name in f"{store or 'memory'}-1", f"{store or 'memory'}-2":
                 await sim.start(
-                    name, entities=entities, store=store, seeds=[web.address]
+                    name,
+                    actors={"mirror": Mirror},
+                    entities=entities,
+                    store=store,
+                    seeds=[web.address],
                 )
                 hosts.append(name)
         await sim.converged()
@@ -265,10 +318,10 @@ class World:
         cls, oracles = self.classes[kind], {key: Oracle() for key in KEYS}
         refs = {key: web.entity(cls, key).within(20) for key in KEYS}
         for number, (key, steps, name) in enumerate(self.script):
+            calls_itself = kind == "stateful" and steps and steps[0][0] in ROUTES
+            handler = getattr(cls, "calling_itself" if calls_itself else self.handler)
             try:
-                got = await refs[key].call(
-                    getattr(cls, self.handler), steps, LedgerLine(name)
-                )
+                got = await refs[key].call(handler, steps, LedgerLine(name))
             except (Rejected, RemoteFault) as error:
                 got = "Rejected" if isinstance(error, Rejected) else "RemoteFault"
             if got != (right := oracles[key].run(steps, LedgerLine(name))):
@@ -287,7 +340,9 @@ def differences(seed, *, length=40, moves):
     before = constants()
     tags_of.cache_clear()  # so that the search for constants finds no entry
     world = World(seed, length=length, moves=moves)
-    simulate(world.run, seed=seed)
+    real = {"copy_local": False} if "own call" in world.features else {}
+    with patch("clusterkit.testing.sim.Platform", lambda **o: Platform(**o | real)):
+        simulate(world.run, seed=seed)
     if constants() != before:
         world.differences.append(f"the constants have become {constants()}")
     return [f"seed {seed} {world}: {text}" for text in world.differences]

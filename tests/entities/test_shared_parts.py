@@ -6,9 +6,10 @@ The product reads reference counts, which differ between versions of Python.
 import asyncio  # noqa: TID251 - entities of both fronts
 import logging
 import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import cache
+from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -20,6 +21,7 @@ from clusterkit.entities import references
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from clusterkit.values.rows.row import EntityState
+from tests.fronts.aio.running import HERE
 
 once = simulated(seeds=[0])
 
@@ -45,6 +47,7 @@ class DeskState:
 
 TAGS, FREE, LOADED = ["new"], DeskPlan(["new"]), {}
 SOURCES = ["constant", "cached", "loaded", "frozen"]
+ROUTES, FINISHED = ["directly", "through an actor", "in a generator"], []
 
 
 @cache
@@ -259,6 +262,84 @@ async def test_a_stream_and_a_task_keep_the_parts_that_they_have_got(
             await ann.call(Lending.select, (await ann.call(Lending.add, "x")).name)
     desk = await ann.call(Lending.get)
     assert (desk.tags, desk.jobs[0]) == (["a", "b", "c"], DeskJob("report", 1))
+
+
+def calling_class(front, base):
+    """Return a class whose code holds a job while it calls its own entity, by each route."""
+
+    class Mirror(front.module.GenServer):
+        @call
+        async def reflect(self, ref):
+            await ref.call(Calling.extend)
+
+    class Calling(office_class(base, front.sleep), kind="office"):
+        async def extensions(self):
+            yield await self.ref.call(Calling.extend)
+
+        async def finish(self, route, turn=nullcontext):
+            async with turn():
+                self.state.jobs.append(job := DeskJob(route))
+            await front.sleep(0.002)  # so that the entity and the run queue are idle
+            if route == "directly":
+                await self.ref.call(Calling.extend)
+            elif route == "through an actor":
+                await self.node.ref(Mirror, "mirror").call(Mirror.reflect, self.ref)
+            else:
+                async for _ in self.extensions():
+                    pass
+            async with turn():
+                job.count += 1
+                FINISHED.append(route)
+
+        @task
+        async def work(self, run, route):
+            await self.finish(route, run.turn)
+
+    if base is front.module.DurableEntity:
+        return Calling, Mirror
+
+    class Concurrent(Calling, kind="office"):
+        @call(concurrent=True)
+        async def hold(self, route):
+            await self.finish(route)
+
+        @stream
+        async def follow(self, route):
+            yield await self.finish(route)
+
+        @call
+        async def spawn(self, route):
+            self.loose = asyncio.create_task(self.finish(route))
+
+    return Concurrent, Mirror
+
+
+@pytest.mark.parametrize("base", ["StatefulEntity", "DurableEntity"])
+def test_code_that_calls_its_own_entity_keeps_its_job(front, base, tmp_path):
+    """On a real node, since a simulated one takes few calls on the stack of their caller."""
+    cls, mirror = calling_class(front, getattr(front.module, base))
+    starts = [cls.begin]
+    if base == "StatefulEntity":
+        starts += [cls.hold, cls.follow] + [cls.spawn] * (front.module is aio)
+    options = {"actors": {"mirror": mirror}, "store": str(tmp_path / "offices.db")}
+
+    async def main():
+        async with front.module.create_cluster(
+            "a", **HERE, entities=[cls], **options
+        ) as node:
+            for start, route in product(starts, ROUTES):
+                FINISHED.clear()
+                ann = node.entity(cls, f"{start.event} {route}").within(60)
+                if start.event == "follow":
+                    async with ann.stream(start, route) as items:
+                        assert [item async for item in items] == [None]
+                else:
+                    await ann.call(start, route)
+                while not FINISHED:
+                    await front.sleep(0.001)
+                assert (await ann.call(cls.get)).jobs == [DeskJob(route, 1)], start
+
+    asyncio.run(main()) if front.module is aio else trio.run(main)
 
 
 @once

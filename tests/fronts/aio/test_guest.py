@@ -11,6 +11,7 @@ import socket
 import sys
 import threading
 import time
+from collections import Counter
 from functools import cache, partial
 from typing import Self
 
@@ -25,6 +26,7 @@ from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.runtime.time_slice import PASS_SECONDS
 from clusterkit.testing import on_trio
 from tests import certificates
+from tests.unit.runtime.stacks import is_within
 
 from .running import COOKIE, HERE, Store, on_asyncio, until
 
@@ -304,6 +306,53 @@ async def test_what_arrives_while_trio_waits_for_its_turn_beats_a_deadline(kind)
         kind(loop, ended.set_result).start(guest)
         assert await ended is None
     assert read
+
+
+class Totals(aio.GenServer):
+    @call
+    def add(self):
+        return is_within("run_woken")
+
+    @call
+    async def add_async(self):
+        pass
+
+    @cast
+    def note(self):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("send", "handler", "most"),
+    [("call", Totals.add, 3), ("call", Totals.add_async, 3), ("cast", Totals.note, 24)],
+    ids=["plain", "async", "casts"],
+)
+@on_asyncio
+async def test_a_loop_of_slow_rows_lets_the_tasks_of_the_loop_run(send, handler, most):
+    async def count_turns():
+        while True:
+            turns.append(None)
+            await asyncio.sleep(0)
+
+    async with aio.create_cluster("a", **GUEST, actors={"totals": Totals}) as node:
+        totals, turns, rows = node.ref(Totals, "totals"), [], Counter()
+        counting = asyncio.create_task(count_turns())
+        for _ in range(2 * most + 10):
+            time.sleep(1.1 * PASS_SECONDS)  # noqa: ASYNC251 - the work on a row
+            rows[len(turns)] += 1
+            await getattr(totals, send)(handler)
+        counting.cancel()
+    assert max(rows.values()) <= most
+
+
+@pytest.mark.shortcuts
+@on_asyncio
+async def test_a_lone_call_needs_no_pass_of_trio():
+    async with aio.create_cluster("a", **GUEST, actors={"totals": Totals}) as node:
+        totals, in_a_row = node.ref(Totals, "totals"), 0
+        while in_a_row < 8:  # the node's own actors may be awake now and then
+            await asyncio.sleep(2 * PASS_SECONDS)
+            in_a_row = in_a_row + 1 if await totals.call(Totals.add) else 0
 
 
 @on_asyncio

@@ -151,7 +151,7 @@ async def test_a_returned_coroutine_is_a_crash_that_names_the_cause(ref, a, name
 @pytest.mark.shortcuts
 @here_and_there
 async def test_a_busy_caller_lets_others_run(ref, a, name):
-    at_once = [(await ref.call(Plain.about))[0] for _ in range(300)]
+    at_once = [(await ref.call(Plain.about))[0] for _ in range(600)]
     # A remote caller waits for the network anyway.
     assert at_once.count(False) == (1 if name == "a" else 0)
 

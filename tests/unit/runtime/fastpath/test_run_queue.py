@@ -4,6 +4,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from operator import le
 from types import coroutine
 
 import pytest
@@ -12,6 +13,7 @@ from trio.lowlevel import current_clock, current_task
 
 from clusterkit import (
     DurableEntity,
+    Entity,
     GenServer,
     Middleware,
     StatefulEntity,
@@ -20,9 +22,10 @@ from clusterkit import (
 )
 from clusterkit.errors import RemoteFault
 from clusterkit.runtime import run_queue
+from clusterkit.runtime.send.outbound import STRIDE, YIELD_EVERY
 from clusterkit.runtime.time_slice import PASS_SECONDS
 from clusterkit.testing import simulated
-from clusterkit.trio_internals import FAILED, ties_of
+from clusterkit.trio_internals import FAILED, RUNNING, ties_of
 from tests.unit.nodes import alone, pair, virtual
 from tests.unit.runtime.stacks import is_within
 
@@ -154,8 +157,8 @@ async def test_all_callers_in_a_pass_share_one_budget():
         async with trio.open_nursery() as nursery:
             for doer in doers:
                 nursery.start_soon(keep_calling, doer)
-    # The queue's task may renew the budget once, in the middle of a pass.
-    assert 0 < max(at_once.values()) <= 2 * 3
+    # The queue's task has a budget of its own, which it may begin in the middle of a pass.
+    assert 0 < max(at_once.values()) <= (run_queue.CALM_BUDGETS + 1) * 3
     assert at_once.total() > 2 * 3
 
 
@@ -168,11 +171,60 @@ async def test_a_call_through_a_further_actor_spends_its_time_once():
         last = await idle(node, block)
         first = await idle(node, partial(last.call, Doer.do))
         passes = Passes()
-        for _ in range(5):
+        for _ in range(5 * run_queue.CALM_BUDGETS):
             await first.call(Doer.do_async)
         assert passes.count == 0
         await first.call(Doer.do_async)
         assert passes.count > 0
+
+
+@both_paths
+@virtual
+async def test_each_lone_call_is_taken_at_once_and_leaves_no_instrument(middleware):
+    async with alone(middleware=middleware) as node:
+        doer, hooks = await idle(node, is_at_once), RUNNING.runner.instruments
+        for _ in range(5):
+            assert await doer.call(Doer.do)
+            await trio.sleep(2 * PASS_SECONDS)
+            assert "before_io_wait" not in hooks
+
+
+@both_paths
+@pytest.mark.parametrize(
+    ("send", "handler", "rows"),
+    [("call", Doer.do, [3, 2, 2, 2]), ("cast", Doer.do_soon, [24, 16, 16, 16])],
+    ids=["calls", "casts"],
+)
+@virtual
+async def test_a_loop_of_slow_rows_lets_others_run(middleware, send, handler, rows):
+    async with alone(middleware=middleware) as node:
+        doer, passes, seen = await idle(node, list), Passes(), Counter()
+        for _ in range(sum(rows)):
+            current_clock().jump(2 * PASS_SECONDS)
+            seen[passes.count] += 1
+            await getattr(doer, send)(handler)
+        assert all(map(le, seen.values(), [*rows, *rows]))
+
+
+@virtual
+async def test_a_sender_does_not_take_the_time_of_other_tasks_for_its_own():
+    async def keep_busy():
+        while True:
+            current_clock().jump(2 * PASS_SECONDS)
+            turns.append(None)
+            await trio.lowlevel.checkpoint()
+
+    async with alone() as node, trio.open_nursery() as nursery:
+        doer, turns = await idle(node, list), []
+        nursery.start_soon(keep_busy)
+        for _ in range(5 * STRIDE):
+            await trio.lowlevel.checkpoint()
+            await doer.cast(Doer.do_soon)
+        turns.clear()
+        for _ in range(2 * YIELD_EVERY):
+            await doer.cast(Doer.do_soon)
+        nursery.cancel_scope.cancel()
+    assert len(turns) <= 8
 
 
 @virtual
@@ -325,3 +377,27 @@ async def test_a_state_finds_the_same_references_whoever_takes_the_step(sim, cls
         found.append((await shelf.call(cls.keep, [2]), await shelf.call(cls.has_kept)))
     (at_once, is_kept), later = found
     assert (at_once, later) == (cls is StatefulShelf, (False, is_kept))
+
+
+class Relay(Entity, kind="relay"):
+    @call(concurrent=True)
+    async def follow(self, keys: list[str]) -> bool:
+        await trio.lowlevel.checkpoint()
+        return await self.pass_on(keys)
+
+    @call
+    async def pass_on(self, keys: list[str]) -> bool:
+        if not keys:
+            return is_at_once()
+        return await self.node.entity(Relay, keys[0]).call(Relay.pass_on, keys[1:])
+
+
+@pytest.mark.parametrize("keys", ["b", "bc", "a", "ba", "bca"])
+@virtual
+async def test_an_entity_takes_a_step_on_top_of_any_code_but_its_own(keys):
+    async with alone(entities=[Relay]) as node:
+        for key in "abc":
+            await node.entity(Relay, key).call(Relay.pass_on, [])
+        await trio.sleep(0.1)
+        at_once = await node.entity(Relay, "a").call(Relay.follow, [*keys])
+        assert at_once == (keys[-1] != "a")
