@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.net.fork_safety import keep_from_children
 from clusterkit.processes.frames import LENGTH, framed, read_frame
 from clusterkit.processes.group import ProcessGroup
-from clusterkit.processes.logs import LogReceiver
+from clusterkit.processes.log_relay import LogReceiver
 from clusterkit.processes.serving import LOAD, RUN, Program, read_permit
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from clusterkit.processes.call_queue import CallQueue, Claim
+from clusterkit.processes.claim_queue import Claim, ClaimQueue
 from tests.fronts.processes.pool_world import Plan, judge, judge_seed
 from tests.promises import Promise
 
@@ -34,7 +34,7 @@ def test_hard_trouble_ends(name):
 
 @Promise("children-recover")
 def test_a_caller_that_has_outlasted_a_cancelled_one_keeps_its_place():
-    queue, claims = CallQueue(), [Claim() for _ in range(5)]
+    queue, claims = ClaimQueue(), [Claim() for _ in range(5)]
     for arrival, claim in enumerate(claims):
         queue.add(claim, arrival)
     queue.turn_round(arrival=1.5, age=3.5, now=5)
@@ -42,7 +42,7 @@ def test_a_caller_that_has_outlasted_a_cancelled_one_keeps_its_place():
 
 
 def test_only_a_repeated_age_defers_calls_and_for_less_than_that_age():
-    queue, (first, second) = CallQueue(), (Claim(), Claim())
+    queue, (first, second) = ClaimQueue(), (Claim(), Claim())
     queue.note_answer(60)
     queue.add(first, 0.01)
     queue.add(second, 0.01)

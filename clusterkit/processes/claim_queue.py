@@ -26,7 +26,7 @@ Claim = Future[None]
 """It is done once its caller has a core."""
 
 
-class CallQueue:
+class ClaimQueue:
     """The claims that wait, each with the time of its arrival."""
 
     def __init__(self) -> None:
