@@ -15,7 +15,6 @@ import threading
 import traceback
 from contextlib import suppress
 from contextvars import Context
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -142,29 +141,24 @@ class LogSender(logging.Handler):
         self.format(record)  # sets `message` and `exc_text`
         # Filters hide secrets in the arguments, and error trackers group by the template. An
         # argument that is no plain data is not pickled, since it may be huge or lazy.
-        args = _by_items(record.args, _Text.of)
+        args = _by_items(record.args, _Text)
         fields = vars(record) | {"exc_info": None, "args": args}
         if args and _formatted(record.msg, args) != record.message:
             fields |= {"msg": record.message, "args": ()}
         return {name: _by_items(value, _portable) for name, value in fields.items()}
 
 
-@dataclass(frozen=True, repr=False)
 class _Text:
     """Prints like the object that it stands for."""
 
-    text: str
-    representation: str
-
-    @classmethod
-    def of(cls, value: object) -> _Text:
-        return cls(str(value), repr(value))
+    def __init__(self, value: object) -> None:
+        self._text, self._representation = str(value), repr(value)
 
     def __str__(self) -> str:
-        return self.text
+        return self._text
 
     def __repr__(self) -> str:
-        return self.representation
+        return self._representation
 
 
 def _formatted(template: object, args: Any) -> str | None:
