@@ -104,6 +104,7 @@ class SameThreadBridge(Bridge):
         self.driver: Driver = cast("Driver", SimpleNamespace(is_awake=False))
         self.as_trio: Callable[..., bool] | None = None
         self._run_woken = runtime.runs.run_woken
+        self._must_yield: set[asyncio.Task[Any] | None] = set()
         self.starting: trio.lowlevel.Task | None = None
         self._fast_call = runtime.call_for(self)
         self._durable_sender = runtime.durable_sender()
@@ -448,17 +449,28 @@ class SameThreadBridge(Bridge):
     async def _cast(self, message: tuple[Any, ...]) -> None:
         if not (self._is_open and self.guard.is_here):  # `_is_direct`, inlined
             return await super()._cast(message)
+        if self._must_yield and asyncio.current_task() in self._must_yield:
+            await asyncio.sleep(0)
+            return await self._cast(message)
         outbound = self._runtime.outbound
         target, event, args, kwargs = message  # quicker than `*message`
         if (envelope := self._try_cast(target, event, args, kwargs)) is None:
             if not next(outbound.may_go_on):
-                await asyncio.sleep(0)
+                self._yield_before_next_cast()
         elif (wait := outbound.try_send(envelope)) is not None:
             await self._send_after_wait(envelope, wait)
         # Yield now and then, and after a message that is too large for one piece.
         elif not next(outbound.may_go_on) or len(envelope.data) > MAX_WHOLE:
-            await asyncio.sleep(0)
+            self._yield_before_next_cast()
         return None
+
+    def _yield_before_next_cast(self) -> None:
+        """Make the sender yield, unless it waits by itself before it casts again.
+
+        If it yielded now, a cancellation could raise from a cast that was sent.
+        """
+        self._must_yield.add(task := asyncio.current_task())
+        self._loop.call_soon(self._must_yield.discard, task)
 
     async def _send_after_wait(self, envelope: Envelope, wait: Wait | None) -> None:
         """Wait on trio, but queue the cast in this task, so a cancelled one is not sent."""

@@ -309,6 +309,8 @@ async def test_what_arrives_while_trio_waits_for_its_turn_beats_a_deadline(kind)
 
 
 class Totals(aio.GenServer):
+    noted = 0
+
     @call
     def add(self):
         return is_within("run_woken")
@@ -319,12 +321,16 @@ class Totals(aio.GenServer):
 
     @cast
     def note(self):
-        pass
+        self.noted += 1
+
+    @call
+    def notes(self):
+        return self.noted
 
 
 @pytest.mark.parametrize(
     ("send", "handler", "most"),
-    [("call", Totals.add, 3), ("call", Totals.add_async, 3), ("cast", Totals.note, 24)],
+    [("call", Totals.add, 3), ("call", Totals.add_async, 3), ("cast", Totals.note, 25)],
     ids=["plain", "async", "casts"],
 )
 @on_asyncio
@@ -343,6 +349,23 @@ async def test_a_loop_of_slow_rows_lets_the_tasks_of_the_loop_run(send, handler,
             await getattr(totals, send)(handler)
         counting.cancel()
     assert max(rows.values()) <= most
+
+
+@on_asyncio
+async def test_a_cast_that_raises_a_cancellation_was_not_sent():
+    async def send_rows():
+        while True:
+            time.sleep(PASS_SECONDS / 4)  # noqa: ASYNC251 - the work on a row
+            await totals.cast(Totals.note)
+            sent.append(None)
+
+    async with aio.create_cluster("a", **GUEST, actors={"totals": Totals}) as node:
+        totals, sent = node.ref(Totals, "totals"), []
+        sending = asyncio.create_task(send_rows())
+        await asyncio.sleep(0)
+        sending.cancel()
+        await asyncio.wait([sending])
+        assert await totals.call(Totals.notes) == len(sent) > 0
 
 
 @pytest.mark.shortcuts
