@@ -7,7 +7,7 @@ application has answered. If the application has no lifespan, it does not wait a
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -17,6 +17,14 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 logger = logging.getLogger("clusterkit.web")
+
+_ENDS: Final = frozenset(
+    {
+        "lifespan.startup.failed",
+        "lifespan.shutdown.failed",
+        "lifespan.shutdown.complete",
+    }
+)
 
 
 class LifespanLast:
@@ -39,27 +47,29 @@ class LifespanLast:
             ended.set()
 
     async def _run_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
-        has_answered = False
+        seen: set[str] = set()
 
         async def after_requests() -> Message:
             message = await receive()
+            seen.add(message["type"])
             while self._requests:
                 await next(iter(self._requests)).wait()
             return message
 
         async def answer(message: Message) -> None:
-            nonlocal has_answered
-            has_answered |= message["type"].startswith("lifespan.")
+            seen.add(message["type"])
             await send(message)
 
         try:
             await self._application(scope, after_requests, answer)
         except Exception as error:  # so ASGI lets it say that it has no lifespan
-            if has_answered:
+            if seen & _ENDS:
                 raise
-            log(logger, logging.INFO, "http_without_lifespan", error=error)
-        if not has_answered:
+            log(logger, logging.WARNING, "http_lifespan_raised", error=error)
+        if seen & _ENDS:
+            return
+        if "lifespan.startup.complete" not in seen:
             await send({"type": "lifespan.startup.complete"})
-            while (await after_requests())["type"] != "lifespan.shutdown":
-                pass
-            await send({"type": "lifespan.shutdown.complete"})
+        while "lifespan.shutdown" not in seen:
+            await after_requests()
+        await send({"type": "lifespan.shutdown.complete"})

@@ -87,6 +87,9 @@ def with_lifespan(kind, application, marks):
             marks.append("request")
         elif kind == "raises":
             raise ValueError("only requests are served")
+        elif kind == "only starts":
+            await receive()
+            await send({"type": "lifespan.startup.complete"})
         elif kind == "answers":
             for _ in "startup", "shutdown":
                 marks.append(step := (await receive())["type"])
@@ -95,8 +98,8 @@ def with_lifespan(kind, application, marks):
     return whole
 
 
-@pytest.mark.parametrize("lifespan", ["answers", "raises", "returns"])
-async def test_a_request_finishes_with_or_without_a_lifespan(lifespan):
+@pytest.mark.parametrize("lifespan", ["answers", "raises", "returns", "only starts"])
+async def test_a_request_finishes_with_or_without_a_lifespan(lifespan, caplog):
     marks, begun, goes_on = [], trio.Event(), trio.Event()
 
     async def echo(scope, receive, send):
@@ -117,6 +120,7 @@ async def test_a_request_finishes_with_or_without_a_lifespan(lifespan):
         serving.cancel_scope.cancel()
     whole = ["lifespan.startup", "request", "lifespan.shutdown"]
     assert marks == (whole if lifespan == "answers" else ["request"])
+    assert ("only requests are served" in caplog.text) == (lifespan == "raises")
 
 
 async def test_a_websocket_goes_on_after_a_cancellation():
