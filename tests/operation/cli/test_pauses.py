@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, call
+from clusterkit.core import HashRing
 from clusterkit.errors import NodeDown
 
 
@@ -27,18 +28,22 @@ async def test_a_request_after_a_pause_is_answered(client, foo, is_dropped):
 
 
 @pytest.mark.parametrize("only_reads", [False, True])
-async def test_a_pending_request_is_repeated_only_if_it_reads(client, foo, only_reads):
-    async def drop():
+async def test_a_pending_request_is_repeated_only_if_it_reads(
+    client, foo, only_reads, monkeypatch
+):
+    def drop_before_the_answer(ring):
+        monkeypatch.undo()
         pause(client, foo)
+        return nodes(ring)
 
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(drop)
-        request = client.call("nodes", {}, 30, only_reads=only_reads)
-        if only_reads:
-            assert len(await request) == 1
-        else:
-            with pytest.raises(NodeDown):
-                await request
+    nodes = HashRing.nodes
+    monkeypatch.setattr(HashRing, "nodes", drop_before_the_answer)
+    request = client.call("nodes", {}, 30, only_reads=only_reads)
+    if only_reads:
+        assert len(await request) == 1
+    else:
+        with pytest.raises(NodeDown):
+            await request
 
 
 async def test_an_answer_that_arrives_during_ctrl_z_is_printed(foo):
