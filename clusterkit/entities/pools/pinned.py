@@ -19,6 +19,7 @@ class PinnedActivation(PlainActivation):
     __slots__ = ()
 
     needs_admission: ClassVar[bool] = False
+    can_move: ClassVar[bool] = False
 
     def __init__(self, host: EntityHost, kind: HostedKind, name: str) -> None:
         super().__init__(host, kind, name)

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import logging
+from functools import partial
+
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, aio, call, cast
+from clusterkit import Entity, GenServer, Worker, aio, call, cast
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.testing import simulated
+from tests.entities.carts import hosts, key_at
 from tests.promises import Promise
 from tests.waiting import until
 
@@ -139,3 +143,81 @@ async def test_a_provider_restarts_after_another_has_changed_its_info(sim, kind)
     await until(lambda: infos(node) == [3])
     with pytest.raises(ConfigError, match="'first' offers the service"):
         await node.start("second", kind, [4])
+
+
+class Gateway(Entity):
+    async def init(self):
+        await done(self.node.services.advertise("db", self.node.name))
+
+    @call
+    def touch(self): ...
+
+    @call
+    def close(self):
+        self.exit()
+
+    @cast
+    def crash(self):
+        raise ValueError("no")
+
+
+class AioGateway(Gateway, aio.Entity):
+    pass
+
+
+@Promise("service-offer-follows-entity")
+@pytest.mark.parametrize("cls", [Gateway, AioGateway])
+@once
+async def test_the_offer_of_an_entity_moves_with_it(sim, cls):
+    web, a, _ = await hosts(sim, "ab", cls)
+    gateway = web.ref(cls, "cart", key=key_at(web, "a"))
+    await gateway.call(cls.touch)
+    await until(lambda: infos(web) == ["a"])
+    a.set_online(False)
+    await trio.sleep(1)
+    await gateway.call(cls.touch)
+    await until(lambda: infos(web) == ["b"])
+
+
+@Promise("service-offer-follows-entity")
+@once
+async def test_an_offer_outlasts_a_restart_and_ends_with_its_last_entity(sim, caplog):
+    caplog.set_level(logging.INFO)
+    node = await sim.start("a", entities={"cart": Gateway})
+    first, second = (node.ref(Gateway, "cart", key=key) for key in "xy")
+    await first.call(Gateway.touch)
+    await second.call(Gateway.close)
+    await first.cast(Gateway.crash)
+    await first.call(Gateway.touch)
+    await trio.sleep(1)
+    assert "service_up" in caplog.text
+    assert "service_down" not in caplog.text
+    await first.call(Gateway.close)
+    await until(lambda: infos(node) == [])
+
+
+@Promise("service-offer-follows-entity")
+@pytest.mark.parametrize("order", [1, -1])
+@once
+async def test_an_offer_stays_if_a_named_actor_has_made_it_too(sim, order):
+    node = await sim.start("a", entities={"cart": Gateway})
+    gateway = node.ref(Gateway, "cart", key="x")
+    named = partial(node.start, "first", Provider, ["a"])
+    for offer in (named, partial(gateway.call, Gateway.touch))[::order]:
+        await offer()
+    await node.stop("first")
+    await gateway.call(Gateway.close)
+    await trio.sleep(1)
+    assert infos(node) == ["a"]
+
+
+@once
+async def test_the_offer_of_a_worker_stays_when_its_pool_leaves(sim):
+    class Offering(Worker):
+        async def init(self):
+            self.node.services.advertise("db", self.node.name)
+
+    web, a, _ = await hosts(sim, "ab", Offering)
+    a.set_online(False)
+    await trio.sleep(5)
+    assert infos(web) == ["a", "b"]
