@@ -65,9 +65,13 @@ class Grace:
         return bool(graces)
 
     async def wait_while_alone(self) -> None:
-        """Wait for the tasks of those actors whose work no other node could take over."""
+        """Wait for the tasks of those actors whose work no other node could take over.
+
+        This lasts for one grace period at most. Then the announcement keeps new work away, so
+        that the tasks which have started meanwhile can end.
+        """
         while not (  # noqa: ASYNC110
-            all(map(self._has_successor, self._awaited()))
+            all(map(self._has_successor, filter(self._is_early, self._awaited())))
             and all(self._has_other_host(kind.name) for kind in self._slots())
         ):
             await trio.sleep(POLL_INTERVAL)
@@ -93,6 +97,13 @@ class Grace:
         if host is not None:
             host.holds.limit(-inf)
         return self._runtime.now() - before if has_waited else 0.0
+
+    def overtime(self, until: float) -> float:
+        """Return by how many seconds a time is beyond the node's longest grace period."""
+        return max(0.0, until - self._began - self._runtime.registry.longest_grace)
+
+    def _is_early(self, tasks: Tasks) -> bool:
+        return bool(tasks.working(lambda run: self._began + run.spec.grace))
 
     def _awaited(self) -> Iterator[Tasks]:
         every = self._runtime.registry.tasks.values()

@@ -10,6 +10,8 @@ what is left.
 1. The node announces its end, so that others send new work elsewhere. If no other node
    could take the work of its tasks, it waits for these tasks first.
 2. Jobs, tasks with a grace period and the handlers of channels finish. They may need any actor.
+   The wait for tasks puts all deadlines off. If tasks that have started meanwhile outlast the
+   longest grace period, the later steps shrink by that *overtime*, to half of their time at most.
 3. Entities are *handed over* to their next hosts, and the ring's hooks finish.
 
 **`CLOSING` and `QUIETING`** let the handlers finish.

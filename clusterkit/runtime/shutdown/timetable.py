@@ -38,7 +38,7 @@ class StopTimetable:
 
     Args:
         began: When the shutdown began, postponed by the wait for tasks.
-        usual: The node's `drain_timeout`.
+        usual: The node's `drain_timeout`, or less if tasks have taken overtime.
         timeout: Seconds for the whole shutdown, if the program gives them.
 
     Attributes:

@@ -80,9 +80,9 @@ async def test_a_new_host_waits_for_a_task_that_a_running_handler_starts(sim, cl
     assert (counts(a).moved, counts(b).moved, counts(b).started) == (1, 0, 1)
 
 
-@Promise("task-gets-grace")
+@Promise("late-task-gets-grace")
 @once
-async def test_later_tasks_do_not_extend_the_grace(sim):
+async def test_the_grace_of_a_later_task_counts_from_its_start(sim):
     story, web, a, _ = await hosts(sim, "ab", Plain)
     writer = entity_at(web, "a")
     await writer.call(Plain.begin, GRACE - 1)
@@ -92,7 +92,7 @@ async def test_later_tasks_do_not_extend_the_grace(sim):
     await writer.call(Plain.begin, FOR_EVER, "late")
     await trio.sleep(1)
     await sim.stop("a")  # which starts no second clock
-    assert GRACE <= sim.now - began < GRACE + 1
+    assert 0 <= sim.now - began - (GRACE - 2) - GRACE < 1
     assert story == ["began on a", "began on a", "done on a", "cut on a"]
     assert await writer.call(Plain.get) == ["done"]
 

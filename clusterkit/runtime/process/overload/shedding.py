@@ -80,14 +80,17 @@ def stated(
     return (deadline, timeout) if deadline < inf else (inf, inf)
 
 
+def event_of(record: Record) -> str:
+    """Return the event of a message, also of a call that is wrapped for a durable entity."""
+    event: str = record[EVENT]
+    match record[ARGS]:
+        case [*_, [str(inner), *_]] if event == TURN:
+            return inner
+    return event
+
+
 def _handler_of(loop: Loop, record: Record) -> Handler | None:
-    """Return the handler of a call, also of one that is wrapped for a durable entity."""
-    match record[EVENT], record[ARGS]:
-        case event, [*_, [str(inner), *_]] if event == TURN:
-            event = inner
-        case event, _:
-            pass
-    return loop.declared_handlers.get(event)
+    return loop.declared_handlers.get(event_of(record))
 
 
 def _group(loop: Loop, record: Record, origin: Origin, timeout: float) -> object:
