@@ -1,8 +1,9 @@
 """`HoldBack`: lets a busy entity reach a moment without a task, in which it can move.
 
 A *starter* is a message whose handler has started a task in this instance before. Starters
-wait in the mailbox and go to the next host, while other messages overtake them. Only a
-sender's messages behind its own waiting cast wait, too, since they must keep their order.
+wait in the mailbox and go to the next host, while other messages overtake them. Those never
+wait, since a task may need them. But none may overtake a cast of its own sender, so such a
+message ends the try.
 
 The entity tries this once, when the move would otherwise cancel a task. Repeated pauses would
 overload a caller that sends one call after the other. If the tasks outlast the try, the
@@ -82,18 +83,15 @@ class HoldBack:
         """Return whether a message has to wait; if so, limit the try by its timeout."""
         record, origin, _, deadline = item
         runtime = self._activation.runtime
-        is_behind = origin is not None and origin.name in self._casters
-        if not (is_behind or handler_key(record) in self._tasks.starters):
-            return False
         if abandoned(record, origin):
+            return False
+        if handler_key(record) not in self._tasks.starters or self._is_awaited(record):
+            if origin is not None and origin.name in self._casters:
+                self.end()
             return False
         if record[m.KIND] == m.CAST:
             self._casters.add(origin.name)
         elif record[m.KIND] == m.CALL:
-            if self._is_awaited(record):
-                if is_behind:
-                    self.end()
-                return False
             deadline, timeout = stated(self._activation, record, origin, deadline)
             if deadline < inf:
                 self._until = min(self._until, deadline - timeout * (1 - WAIT_SHARE))
@@ -103,6 +101,8 @@ class HoldBack:
 
     def _is_awaited(self, record: list[Any]) -> bool:
         """Return whether a call comes from a task, or from a kind that a task is calling."""
+        if record[m.KIND] != m.CALL:
+            return False
         runtime, run_of = self._activation.runtime, self._tasks.run_of
         if (outer := outer_of(runtime, record)) is None:
             return run_of(local_caller(runtime, record)) is not None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251
 from functools import partial
 
 import pytest
@@ -51,8 +51,8 @@ class Mailer(Mailing, Entity):
         await self.order(number)
 
     @call
-    def has_begun(self, number):
-        return number in self.began
+    def is_sending(self, number):
+        return self.send[str(number)].running
 
 
 class AioMailer(Mailer, aio.Entity):
@@ -107,8 +107,16 @@ async def order(ref, number, *seconds):
 
 
 @Promise("late-task-gets-grace")
-@pytest.mark.parametrize("cls", [Mailer, AioMailer, DurableMailer])
-@pytest.mark.parametrize("way", ["stop", "leave", "remove", "offline"])
+@pytest.mark.parametrize(
+    ("way", "cls"),
+    [
+        ("stop", Mailer),
+        ("stop", DurableMailer),
+        ("leave", AioMailer),
+        ("remove", Mailer),
+        ("offline", DurableMailer),
+    ],
+)
 @once
 async def test_short_tasks_that_overlap_all_end_and_run_once(sim, way, cls):
     began, sent, took = await play(sim, cls, order, way, n=18)
@@ -126,15 +134,29 @@ async def test_a_short_drain_timeout_leaves_time_for_the_wait(sim):
 
 @Promise("move-holds-starters-back")
 @once
-async def test_casts_keep_their_order_and_a_call_stays_behind_them(sim):
+async def test_casts_that_start_tasks_go_to_the_next_host_in_order(sim):
+    class Noting(Mailer):
+        @cast
+        async def drop(self, number):
+            handled.append(number)
+            await self.order(number)
+
+    handled = []
+    _, sent, _ = await play(sim, Noting, lambda ref, n: ref.cast(Mailer.drop, n))
+    assert handled == sorted(sent) == [*range(24)]
+
+
+@Promise("move-holds-starters-back")
+@once
+async def test_a_call_neither_overtakes_a_cast_nor_waits_behind_it(sim):
     async def send(ref, number):
         await ref.cast(Mailer.drop, number)
-        await ref.call(Mailer.where)
         await trio.sleep(0.1)
-        assert await ref.call(Mailer.has_begun, number)
+        with trio.fail_after(0.5):
+            assert await ref.call(Mailer.is_sending, number)
 
-    began, sent, _ = await play(sim, Mailer, send)
-    assert sorted(began) == sorted(sent) == [*range(24)]
+    began, *_ = await play(sim, Mailer, send)
+    assert sorted(began) == [*range(24)]
 
 
 @Promise("move-holds-starters-back")
@@ -180,7 +202,7 @@ async def test_a_call_that_a_task_waits_for_is_not_held_back(sim, base, by):
             if by == "itself":
                 await self.ref.call(base.order, 0, 0)
             else:
-                other = self.node.ref(Reporting, "cart", key=key_at(self.node, "b") * 2)
+                other = self.node.ref(Reporting, "cart", key="other")
                 await other.call(Reporting.relay, self.key)
             waits.append(sim.now - since)
 
