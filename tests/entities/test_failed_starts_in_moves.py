@@ -15,7 +15,6 @@ from tests.promises import Promise
 from .carts import hosts, key_at
 
 once = simulated(seeds=[0])
-PASSED_ON = Promise("failed-start-passes-messages-on")
 
 
 class Loading:
@@ -70,7 +69,7 @@ async def ask_during(disturb, ref, cls):
     return answer
 
 
-@PASSED_ON
+@Promise("failed-start-passes-messages-on")
 @both
 @once
 async def test_the_next_host_gets_the_messages_in_order(sim, cls):
@@ -79,7 +78,7 @@ async def test_the_next_host_gets_the_messages_in_order(sim, cls):
     assert await ask_during(partial(sim.stop, "a"), ref, cls) == ("b", [0, 1, 2])
 
 
-@PASSED_ON
+@Promise("failed-start-passes-messages-on")
 @both
 @once
 async def test_a_host_that_goes_offline_passes_them_on_too(sim, cls):
@@ -91,7 +90,7 @@ async def test_a_host_that_goes_offline_passes_them_on_too(sim, cls):
     assert await ask_during(go_offline, ref, cls) == ("b", [0, 1, 2])
 
 
-@PASSED_ON
+@Promise("failed-start-passes-messages-on")
 @both
 @pytest.mark.parametrize("names", ["a", "ab"])
 @once
@@ -108,7 +107,7 @@ async def test_without_a_next_host_they_wait_for_the_restart(sim, cls, names):
     assert await ask_during(restart_all, ref, cls) == ("a", [0, 1, 2])
 
 
-@PASSED_ON
+@Promise("failed-start-passes-messages-on")
 @both
 @once
 async def test_an_init_that_always_fails_tells_the_caller_from_the_next_host(sim, cls):
