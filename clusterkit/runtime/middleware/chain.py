@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import trio
 
+from clusterkit.actors.deferred_arguments import fill_in
 from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.metadata import metadata_of, received
 from clusterkit.actors.middleware import Message, Middleware
@@ -195,7 +196,7 @@ class MiddlewareChain:
         self, actor: Actor, record: list[Any], origin: Origin, error: BaseException
     ) -> None:
         """Show a message that has passed unseen, now that it has failed."""
-        if self.passes_for(actor) is None:
+        if self.passes_for(actor) is None or not fill_in(record):
             return
         around = self.around_handler(actor, record, origin)
         self.sampler.take_back(around.message)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio  # noqa: TID251 - most tests run on both loops
 from dataclasses import dataclass
 from enum import Enum, StrEnum
+from weakref import WeakSet
 
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, aio, call, cast
+from clusterkit import Entity, GenServer, Middleware, aio, call, cast
 from clusterkit.cluster.services.subscriptions import ChannelSubscription
 from clusterkit.config import Config
 from clusterkit.errors import ConfigError, RemoteFault
@@ -32,6 +33,19 @@ class Light(Enum):
 class Stop:
     line: Line
     marks: list[str]
+
+
+@dataclass(eq=False)
+class Timetable:
+    """A large value, whose live copies are counted."""
+
+    text: str = "x" * 1000
+
+    def __post_init__(self):
+        TIMETABLES.add(self)
+
+
+TIMETABLES = WeakSet()
 
 
 async def done(result):
@@ -76,6 +90,18 @@ class Viewer(GenServer):
     async def picture(self, data: bytes):
         self.seen.append(data[0])
         await self.sleep(self.pause)
+
+    @cast
+    def show(self, table: Timetable = None, channel=""):
+        self.seen.append((table.text[0], channel, len(TIMETABLES)))
+
+    @cast
+    async def show_async(self, table: Timetable, channel):
+        Viewer.show(self, table, channel)
+
+    @cast(concurrent=True)
+    async def show_concurrently(self, table: Timetable, channel):
+        Viewer.show(self, table, channel)
 
     @call
     def progress(self):
@@ -167,6 +193,67 @@ async def test_large_messages_wait_in_the_queue_and_leave_room_for_calls(
     assert await archive.call(Viewer.progress) <= 7
     await until(lambda: len(seen) == 50, 10)
     assert seen == [*range(50)]
+
+
+@Promise("subscriber-memory-bounded")
+@both
+@pytest.mark.parametrize("method", ["show", "show_async", "show_concurrently"])
+@once
+async def test_a_large_value_is_decoded_when_each_handler_begins(
+    sim, kind, method, caplog
+):
+    node, seen = await sim.start("a"), []
+    for number in range(20):
+        await node.start(f"viewer{number}", kind, seen, method)
+    await send(node, ["no table" * 100, Timetable()])
+    await until(lambda: len(seen) == 20)
+    assert {each[:2] for each in seen} == {("x", "bus.7")}
+    assert max(each[2] for each in seen) <= 3
+    assert "table must be Timetable, not str" in caplog.text
+    assert "crash" not in caplog.text
+
+
+@both
+@pytest.mark.parametrize("side", ["incoming", "outgoing"])
+@once
+async def test_middleware_sees_a_large_value_unless_it_does_not_fit(sim, kind, side):
+    def note(self, message):
+        shown.append((*map(type, message.args), message.kwargs))
+
+    shown, seen = [], []
+    node = await sim.start("a", middleware=[type("Spy", (Middleware,), {side: note})()])
+    await node.start("viewer", kind, seen, "show")
+    await send(node, ["no table" * 100, Timetable()])
+    await until(lambda: seen)
+    assert shown == [(Timetable, {"channel": "bus.7"})]
+    assert [each[:2] for each in seen] == [("x", "bus.7")]
+
+
+@once
+async def test_large_values_in_the_mailbox_move_with_their_entity(sim, own_names):
+    class Board(Viewer, Entity, kind="board", always=["main"]):
+        mailbox = 100
+
+        def __init__(self):
+            super().__init__([], "show_slowly")
+
+        @cast
+        async def show_slowly(self, table: Timetable, channel):
+            seen.append((table.text[0], channel, self.node.name))
+            await trio.sleep(1)
+
+    seen = []
+    first = await sim.start("a", entities=[Board])
+    await sim.start("b", entities=[Board], seeds=[first.address])
+    await trio.sleep(5)
+    (host,) = first.channels.members("bus.7")
+    tables = [Timetable(letter * 1000) for letter in "abcdefghijkl"]
+    await send(sim.nodes[host], [*tables[:-1], "no table" * 100, tables[-1]])
+    await trio.sleep(0.1)
+    await sim.stop(host)
+    await until(lambda: len(seen) == 12)
+    assert [each[:2] for each in seen] == [(t.text[0], "bus.7") for t in tables]
+    assert {each[2] for each in seen} == {"a", "b"}
 
 
 @pytest.mark.parametrize("size", [1, 60_000])
