@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.runtime.process.handler_code import MethodContext, waiting_task
 from clusterkit.values.mutable import LEAVES
 
 if TYPE_CHECKING:
@@ -145,15 +144,7 @@ def _running_code(activation: Activation) -> Iterator[object]:
             yield task.coro
         for nursery in task.child_nurseries:
             tasks += nursery.child_tasks
-    if (binding := activation.runtime.binding) is not None:
-        yield from _asyncio_tasks(activation.server, binding.loop)
-
-
-def _asyncio_tasks(entity: object, loop: Any) -> Iterator[object]:
-    """Yield the tasks that an entity's methods have begun, also with `asyncio.create_task`."""
-    for task in sys.modules["asyncio"].all_tasks(loop):
-        # Python 3.11 has no `Task.get_context`.
-        for each in gc.get_referents(task):
-            method = each.get(waiting_task) if type(each) is Context else None
-            if isinstance(method, MethodContext) and method.server() is entity:
-                yield task
+    binding = activation.runtime.binding
+    if binding and (begun := binding.begun_tasks.get(id(activation.server))):
+        begun -= [each for each in begun if each.done()]  # a program may keep those
+        yield from [*begun]

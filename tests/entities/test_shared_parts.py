@@ -342,25 +342,125 @@ def test_code_that_calls_its_own_entity_keeps_its_job(front, base, tmp_path):
     asyncio.run(main()) if front.module is aio else trio.run(main)
 
 
+async def finish(job, may_finish):
+    await may_finish.wait()
+    job.count += 1
+
+
+async def finish_in_group(*args):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(finish(*args))
+        del args
+
+
+async def pass_on(*args):
+    asyncio.create_task(finish(*args))  # noqa: RUF006 - as programs do
+
+
+BEGINNINGS = {
+    "task": lambda *args: asyncio.create_task(finish(*args)),
+    "future": lambda *args: asyncio.ensure_future(finish(*args)),
+    "gather": lambda *args: asyncio.gather(finish(*args)),
+    "group": lambda *args: asyncio.create_task(finish_in_group(*args)),
+    "task of a task": lambda *args: asyncio.create_task(pass_on(*args)),
+}
+if sys.version_info < (3, 14):
+    BEGINNINGS["constructor"] = lambda *args: asyncio.Task(finish(*args))
+
+
+def loose_class(may_finish):
+    """Return a class whose methods leave a job to a task, in each of the `BEGINNINGS`."""
+
+    class Loose(office_class(aio.StatefulEntity, asyncio.sleep), kind="office"):
+        def leave_jobs(self):
+            for name, begin in BEGINNINGS.items():
+                self.state.jobs.append(job := DeskJob(name))
+                begin(job, may_finish[0])
+
+        def init(self):
+            if self.key == "init":
+                self.leave_jobs()
+
+        @call
+        def plain(self):
+            self.leave_jobs()
+
+        @call
+        async def awaiting(self):
+            self.leave_jobs()
+
+        @call
+        async def release(self):
+            may_finish[0].set()
+            await asyncio.sleep(0)
+
+    return Loose
+
+
+async def check_loose_jobs(node, cls, may_finish, sleep):
+    for key in "init", "plain", "awaiting":
+        may_finish[:] = [asyncio.Event()]
+        ann = node.entity(cls, key).within(60)
+        await ann.call(getattr(cls, "get" if key == "init" else key))
+        for _ in range(3):
+            await sleep(0.001)
+            await ann.call(cls.assign, "loaded")
+        await ann.call(cls.extend)
+        await ann.call(cls.release)
+        assert (await ann.call(cls.get)).jobs == [DeskJob(n, 1) for n in BEGINNINGS], (
+            key
+        )
+    assert are_sources_unchanged()
+
+
 @once
 async def test_a_task_of_asyncio_keeps_the_part_that_it_holds(sim):
-    class Loose(office_class(aio.StatefulEntity, asyncio.sleep), kind="office"):
-        @call
-        async def spawn(self):
-            async def finish(job):
-                await asyncio.sleep(1)
-                job.count += 1
+    cls = loose_class(may_finish := [])
+    node = await sim.start("a", entities=[cls])
+    await check_loose_jobs(node, cls, may_finish, trio.sleep)
 
-            self.state.jobs.append(job := DeskJob("report"))
-            asyncio.create_task(finish(job))  # noqa: RUF006 - as programs do
 
-    ann = await office(sim, Loose)
-    await ann.call(Loose.spawn)
-    await ann.call(Loose.assign, "loaded")
-    await ann.call(Loose.extend)
-    await trio.sleep(2)
-    assert (await ann.call(Loose.get)).jobs == [DeskJob("report", 1)]
-    assert are_sources_unchanged()
+@pytest.mark.parametrize("has_factory", [False, True])
+@pytest.mark.parametrize("module", ["asyncio", "uvloop"])
+def test_a_real_loop_shows_the_tasks_of_an_entity_and_is_not_searched(
+    module, has_factory, monkeypatch
+):
+    def factory(loop, coroutine, **options):
+        made.append(coroutine.__name__)
+        return asyncio.Task(coroutine, loop=loop, **options)
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        loop.set_task_factory(own := factory if has_factory else None)
+        async with aio.create_cluster("a", **HERE, entities=[cls]) as node:
+            with monkeypatch.context() as patch:
+                patch.delattr(asyncio, "all_tasks")
+                await check_loose_jobs(node, cls, may_finish, asyncio.sleep)
+            assert loop.get_task_factory() is own
+        assert "create_task" not in vars(loop)
+
+    cls, made = loose_class(may_finish := []), []
+    new_loop = pytest.importorskip(module).new_event_loop
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(main())
+    assert made.count("finish") == has_factory * 3 * len(
+        BEGINNINGS.keys() - {"constructor"}
+    )
+
+
+@once
+async def test_a_check_visits_only_the_tasks_of_its_entity(sim, monkeypatch):
+    def spy(activation):
+        visited.append(len(found := [*running_code(activation)]))
+        return iter(found)
+
+    cls = loose_class([asyncio.Event()])
+    node, visited = await sim.start("a", entities=[cls]), []
+    running_code = references._running_code
+    monkeypatch.setattr(references, "_running_code", spy)
+    for key in range(5):
+        await node.entity(cls, key).call(cls.plain)
+    assert visited == [len(BEGINNINGS)] * 5
 
 
 @once

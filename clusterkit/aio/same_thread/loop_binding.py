@@ -30,7 +30,9 @@ from clusterkit.trio_internals import DONE
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
+    from weakref import WeakSet
 
+    from clusterkit.actors.server import GenServer
     from clusterkit.runtime.runtime import Runtime
 
 R = TypeVar("R")
@@ -47,11 +49,16 @@ class LoopBinding:
             task.
         watches_executors: Whether a step has wrapped the loop; see `executor_work`.
         watches_timers: Whether a durable task has wrapped it; see `tasks`.
+        watches_tasks: Whether an entity with a typed state has wrapped it; see `begun_tasks`.
+        begun_tasks: The tasks that each such entity has begun, by the `id` of its instance.
+        in_plain_method: The actor whose plain method is running, if any.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, thread: NodeThread) -> None:
         self.loop = loop
-        self.watches_executors = self.watches_timers = False
+        self.watches_executors = self.watches_timers = self.watches_tasks = False
+        self.begun_tasks: dict[int, WeakSet[asyncio.Task[Any]]] = {}
+        self.in_plain_method: GenServer | None = None
         self.handler_tasks: dict[asyncio.Task[Any], trio.lowlevel.Task] = {}
         self.bridge = SameThreadBridge(thread, self.handler_tasks)
 
