@@ -1,7 +1,8 @@
 """Delays the creation of a key's row, so that merely watching an entity stores nothing.
 
 When a key has no stored state, its first turn would write what `init` has done, and any
-random default. So that turn is *withheld*: it is not passed to the output gate yet.
+random default. So that turn is *withheld*: it is not passed to the output gate yet. A key in
+`always` is exempt, since it runs without any message.
 
 If the key was never deleted, the withheld turn goes to the gate as soon as a call, cast or
 post that is not read-only begins its turn. A watcher of a feed sends no such message.

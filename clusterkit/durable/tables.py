@@ -351,6 +351,7 @@ class Tables:
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
         asked_at = trio.current_time()
         subqueries = tuple(one for a in self._additions for one in _SUBQUERIES[a])
+        subqueries += self._rows.mark_subqueries(keys)
         room, changes = self.loads.size.room, self._host_changes()
 
         def probe(transaction: Transaction) -> list[KeySnapshot]:

@@ -7,7 +7,7 @@ earlier ones. `HostDiscovery.expects_host` says what waits, and how seeds change
 
 A host also stops expecting another if it meets an earlier working host whose ring lacks
 that other host. An earlier host behind a firewall is expected for up to 7 s, which exceeds
-the default `call_timeout`. If the only host of a saved kind crashes, and is replaced in
+the default `call_timeout`. If the only host of a kind crashes, and is replaced in
 another container under another name and address, the new host cannot tell that the old one
 is dead. Its entities then start `LONG_SILENCE` later.
 """
@@ -99,7 +99,7 @@ class ExpectedHosts:
 
         Such a host has met the others, so a listed host that its ring lacks is dead or a stray.
         Its row must have answered, since a member may merely have the name of a dead host.
-        For a saved kind, a host shows that it has met the others by no longer asking.
+        For any other kind, a host shows that it has met the others by no longer asking.
         """
         seen, others = self._host.directory.seen, self._others.by_key
         kinds: set[str] = set()
@@ -107,5 +107,5 @@ class ExpectedHosts:
             if row.name in seen and key in others and others[key].has_answered:
                 kinds.update(row.works)
                 if row.has_enlisted and not others[key].row.asks:
-                    kinds.update(row.saves)
+                    kinds.update(row.other_kinds)
         return kinds

@@ -25,7 +25,7 @@ FORMAT: Final = 1
 """The version of the tables and of the values in them."""
 
 TICKERS: Final = "_tickers:"
-"""Begins the kind of the rows that mark a kind's stopped tickers; see `entities.keeper`."""
+"""Begins the kind of the rows that mark a kind's stopped tickers and timers; see `entities.keeper`."""
 
 CREATE_BASIC: Final = """\
 create table ck_format (

@@ -10,14 +10,21 @@ import json
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from clusterkit.store.setup.schema import TICKERS
 from clusterkit.store.state.compare_and_set import DELETED
-from clusterkit.store.state.statements import to_json
+from clusterkit.store.state.statements import LoadSubquery, to_json
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.state.statements import LoadSubquery
+
+TIMER_MARK: Final = LoadSubquery(
+    {"version": int},
+    f"""select version from ck_state
+    where kind = '{TICKERS}' || wanted.kind and key = wanted.key and length(value) > 1""",  # noqa: S608
+)
+"""Has a row if a host has left one-off timers for the key; see `entities.keeper`."""
 
 _WANTED: Final = {
     "postgresql": """select now, kind, key, n - 1 as n

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from inspect import isawaitable
 from math import inf
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 from weakref import WeakValueDictionary
 
@@ -31,7 +32,7 @@ from clusterkit.store.state.compare_and_set import (
     save_with,
     stamp_for,
 )
-from clusterkit.store.state.load_query import read_snapshots
+from clusterkit.store.state.load_query import TIMER_MARK, read_snapshots
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
     from clusterkit.store.state.compare_and_set import AfterSaves, Versioned
+    from clusterkit.store.state.load_query import KeySnapshot
+    from clusterkit.store.state.statements import LoadSubquery
 
 R = TypeVar("R")
 
@@ -93,11 +96,13 @@ class Rows:
     Attributes:
         loads: The queue of loads.
         saves: The queue of saves.
+        marked_kinds: The kinds whose loads include `TIMER_MARK`.
     """
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self.loads: BatchQueue[tuple[str, str], Versioned]
+        self.marked_kinds: set[str] = set()
+        self.loads: BatchQueue[tuple[str, str], KeySnapshot]
         self.loads = BatchQueue(database, self._load_batch)
         self.saves: BatchQueue[Save, int] = BatchQueue(database, self.save_batch)
 
@@ -106,8 +111,18 @@ class Rows:
 
     async def load(self, kind: str, key: str) -> Versioned:
         """Return the version and data of a row or tombstone; (0, None) for neither."""
+        found = await self.snapshot(kind, key)
+        return found.version or 0, found.data
+
+    def snapshot(self, kind: str, key: str) -> Awaitable[KeySnapshot]:
+        """Load a row together with the store's time, and with `mark_subqueries`."""
         names = check_text(kind, "kind", MAX_KIND), check_text(key, "key")
-        return await self.loads.submit(names)
+        return self.loads.submit(names)
+
+    def mark_subqueries(self, keys: list[tuple[str, str]]) -> tuple[LoadSubquery, ...]:
+        """Return the subquery for marks, if a batch of loads needs it."""
+        is_needed = not self.marked_kinds.isdisjoint(map(itemgetter(0), keys))
+        return (TIMER_MARK,) if is_needed else ()
 
     async def save(
         self,
@@ -141,10 +156,10 @@ class Rows:
             raise saved
         return saved
 
-    async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Versioned]:
-        work = OneStatement(read_snapshots, keys, (), self.loads.size.room)
-        found, _ = await self._database.request(work, "read")
-        return [(one.version or 0, one.data) for one in found]
+    async def _load_batch(self, keys: list[tuple[str, str]]) -> list[KeySnapshot]:
+        subqueries = self.mark_subqueries(keys)
+        work = OneStatement(read_snapshots, keys, subqueries, self.loads.size.room)
+        return (await self._database.request(work, "read"))[0]
 
     async def save_batch(
         self, saves: list[Save], also: AfterSaves | None = None
