@@ -145,9 +145,12 @@ class Coordination:
 
         **After the method's instance has ended,** the job keeps running on that old object, until
         another call of `once` with the same name replaces it. So call `once` in `init`, and
-        `Job.cancel` in `terminate`. Give an entity `always=[...]` if the job changes its state.
-        A marked method of an ended instance begins a scheduled run up to 1 s late, so that a
-        live instance on another node goes first.
+        `Job.cancel` in `terminate`. A marked method of an ended instance begins a scheduled run
+        up to 1 s late, so that a live instance on another node goes first.
+
+        **An entity with a state** that is not durable would lose the changes of such a run. So
+        its marked method takes no run once the instance has ended, and can have a schedule
+        only if the entity's key is in `always=[...]`.
 
         **Failures.** If the node of a run crashes, another node begins the run again after up
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again

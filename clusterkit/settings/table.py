@@ -235,8 +235,7 @@ _OWN: Final = (
         kind=TEXTS,
         help="Nodes to meet, each as `id@host:port` or `id host port`; the node tries "
         "until it reaches them. `create_cluster` calls them `seeds`. Hosts that share a "
-        "kind with durable tasks, or save the same non-durable kind, need none, since they "
-        "meet through their store.",
+        "store and a kind need none, since they meet through that store.",
         default=(),
         word=WordKind.ADDRESS,
         check=_addresses,

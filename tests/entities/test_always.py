@@ -140,6 +140,35 @@ async def test_only_the_listed_keys_never_go_idle(sim):
     assert sorted(events) == ["0", "1", "2", "2 idle"]
 
 
+@Promise("always-runs")
+@once
+async def test_only_a_listed_key_commits_its_init_without_a_change(sim):
+    reminded = []
+
+    class Nightly(clusterkit.DurableEntity[int], kind="nightly", always=["main"]):
+        async def init(self):
+            await self.remind("compact", every=10)
+
+        def handle_reminder(self, reminder):
+            reminded.append(self.key)
+
+        @call(read_only=True)
+        def look(self): ...
+
+    node = await sim.start("a", entities=[Nightly], store="db")
+    await node.entity(Nightly, "other").call(Nightly.look)
+    await trio.sleep(28)
+    assert reminded == ["main", "main"]
+
+
+@once
+async def test_two_hosts_without_seeds_run_one_durable_copy(sim):
+    cls = singleton(clusterkit.DurableEntity[int])
+    for name in "ab":
+        await sim.start(name, entities=[cls], store="db")
+    assert await sole_host(cls) in "ab"
+
+
 @Promise("always-older-copy-stays")
 @pytest.mark.parametrize(("old", "new"), ["ab", "ba"])
 @once

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 import clusterkit
-from clusterkit import call, create_cluster
+from clusterkit import aio, call, create_cluster
 from clusterkit.errors import Stale
 from clusterkit.testing import simulated
 from tests.durable.inspection.repairs import request
@@ -241,6 +241,51 @@ async def test_an_ended_ticker_stays_stopped(sim, meter, end):
     await sim.restart("a")
     assert await ticks_after(meter, 20) == 0
     assert meter.starts == ["m"]
+
+
+def sensors(base=clusterkit.StatefulEntity[int]):
+    class Sensor(base, kind="sensor"):
+        """Its key is how many timers in a row `init` sets off."""
+
+        idle = inf
+        starts: ClassVar = []
+
+        def init(self):
+            self.starts.append(self.key)
+            self.send_after(10, 1)
+
+        def handle_info(self, count):
+            if count < float(self.key):
+                self.send_after(10, count + 1)
+
+        @call
+        def begin(self): ...
+
+    return Sensor
+
+
+@Promise("ticker-returns")
+@pytest.mark.parametrize("base", [clusterkit.StatefulEntity[int], aio.Entity])
+@pytest.mark.parametrize("moves", [False, True])
+@once
+async def test_a_loop_of_init_returns_only_while_it_goes_on(sim, base, moves):
+    cls = sensors(base)
+    a = await sim.start("a", entities=[cls], store="db")
+    for key in "2", "inf":
+        await a.entity(cls, key).call(cls.begin)
+    await trio.sleep(25)
+    await a.entity(cls, "1").call(cls.begin)
+    if moves:
+        await sim.start("b", entities=[cls], store="db")
+        await trio.sleep(3)
+    for name in [*sim.nodes]:
+        await sim.stop(name)
+    for _ in range(2):  # the loop does not fire between these restarts
+        cls.starts.clear()
+        await sim.restart("a")
+        await trio.sleep(8)
+        assert cls.starts == ["inf"]
+        await sim.stop("a")
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """A deploy raises `version` on real hosts, and an upgraded host restarts in the middle."""
 
+import signal
 from itertools import count
 
 import trio
@@ -114,3 +115,58 @@ async def test_entities_with_timers_move_to_and_from_the_previous_release(
             await hosts.end("b")
             await fleet.drive(client, "a")
             await fleet.check(client)
+
+
+SEATS = """
+from clusterkit import DurableEntity, StatefulEntity, call
+
+class Handlers:
+    @call
+    def hold(self):
+        self.state += 1
+        self.send_after(3600, "release")
+
+    @call
+    def change(self):
+        self.state += 1
+
+    def handle_info(self, message): ...
+
+    @call(read_only=True)
+    def timers(self):
+        timers = self._clusterkit_process.key_timers
+        return len(timers._all()) if timers else 0
+
+class Seat(Handlers, StatefulEntity[int]): pass
+class Berth(Handlers, DurableEntity[int]): pass
+"""
+
+
+@Promise("timer-outlasts-restart")
+async def test_timers_outlast_a_stop_of_all_hosts_and_a_rollback(
+    tmp_path, postgres_url, previous_release
+):
+    (tmp_path / "seats.py").write_text(SEATS)
+    kinds = "seat=seats:Seat", "berth=seats:Berth"
+    names = [f"{kind}/{key}" for kind in ("seat", "berth") for key in KEYS]
+    changed = names[0], names[-1]
+
+    async def call_all(event, names=names):
+        async with hosts.client() as client:
+            await until_hosted_by(client, "seat", KEYS, running)
+            return [await client.call(name, event, timeout=60) for name in names]
+
+    with Hosts(tmp_path, postgres_url) as hosts:
+        for name in (running := "ab"):
+            await hosts.start(name, *kinds)
+        await call_all("hold")
+        for name in running:
+            hosts.send(name, signal.SIGTERM)
+        assert [await hosts.wait(name) for name in running] == [0, 0]
+        await hosts.start(running := "a", *kinds, package=previous_release)
+        assert await call_all("timers") == [0] * len(names)
+        await call_all("change", changed)
+        await hosts.end("a")
+        await hosts.start("a", *kinds)
+        assert await call_all("timers") == [name not in changed for name in names]
+    assert "the state has changed" in (tmp_path / "a.log").read_text()

@@ -354,19 +354,35 @@ async def test_timers_that_exceed_a_message_do_not_cost_the_state(sim, caplog):
 
 @Promise("timer-delays-idle")
 @once
-async def test_only_five_timers_in_a_row_delay_the_idle_stop(sim, caplog):
-    class Loop(alarms(idle_time=2)):
+async def test_a_chain_of_timers_delays_the_idle_stop_until_its_end(sim, caplog):
+    class Chain(alarms(idle_time=2)):
         def handle_info(self, message):
             self.note(message)
-            self.send_after(10, message + 1)
+            if message < 12:
+                self.send_after(10, message + 1)
 
-    ref, a = await on_a_host_that_can_leave(sim, Loop, STORE)
-    await ref.call(Loop.arm, 10, 1)
+    ref, a = await on_a_host_that_can_leave(sim, Chain, STORE)
+    await ref.call(Chain.arm, 10, 1)
     await trio.sleep(25)
     await a.shutdown()
-    await trio.sleep(75)
-    assert messages(Loop) == [1, 2, 3, 4, 5]
-    assert "idle" in dropped(caplog)
+    await trio.sleep(110)
+    assert messages(Chain) == [*range(1, 13)]
+    assert Chain.ends == {"moved": 1, "idle": 1}
+    assert not dropped(caplog)
+
+
+@once
+async def test_the_timers_that_ticks_set_keep_no_entity_alive(sim):
+    class Ticker(alarms(idle_time=10)):
+        def init(self):
+            self.run_every(1, lambda: self.send_after(5, 1))
+
+    ref, a = await on_a_host_that_can_leave(sim, Ticker, STORE)
+    await ref.call(Ticker.disarm, None)
+    await trio.sleep(3.5)
+    await a.shutdown()
+    await trio.sleep(30)
+    assert Ticker.ends == {"moved": 1, "idle": 1}
 
 
 @Promise("timer-of-init-stays")
@@ -392,12 +408,22 @@ async def test_a_loop_of_init_runs_once_and_lets_its_entity_go_idle(sim, caplog)
 
 
 @Promise("timer-of-init-stays")
-@pytest.mark.parametrize("again", ["bill", "resumed"])
+@pytest.mark.parametrize(
+    ("cancelled", "again", "rung"),
+    [
+        (None, "bill", ["bill"]),
+        ("bill", "resumed", ["resumed"]),
+        (None, "other", ["other", "bill"]),
+    ],
+)
 @once
-async def test_a_timer_that_init_sets_again_fires_once(sim, again, caplog):
+async def test_init_replaces_only_the_timers_that_it_names(
+    sim, cancelled, again, rung, caplog
+):
     class Meter(alarms()):
         def init(self):
             if self.state:
+                self.cancel_timer(cancelled)
                 self.send_after(5, again)
 
         @call
@@ -409,8 +435,8 @@ async def test_a_timer_that_init_sets_again_fires_once(sim, again, caplog):
     await ref.call(Meter.begin)
     await a.shutdown()
     await trio.sleep(20)
-    assert messages(Meter) == [again]
-    assert ("init sets timers" in dropped(caplog)) == (again != "bill")
+    assert messages(Meter) == rung
+    assert not dropped(caplog)
 
 
 @once
@@ -427,9 +453,8 @@ async def test_init_can_cancel_a_timer_that_has_travelled(sim):
     assert messages(Prompt) == [2]
 
 
-@Promise("timer-is-replaced")
 @once
-async def test_a_loop_that_each_instance_begins_runs_once(sim):
+async def test_a_loop_that_cancels_its_message_at_its_beginning_runs_once(sim):
     class Loop(alarms()):
         is_ticking = False
 
@@ -437,6 +462,7 @@ async def test_a_loop_that_each_instance_begins_runs_once(sim):
         def use(self):
             if not self.is_ticking:
                 self.is_ticking = True
+                self.cancel_timer("tick")
                 self.send_after(1, "tick")
 
         def handle_info(self, message):
@@ -453,15 +479,17 @@ async def test_a_loop_that_each_instance_begins_runs_once(sim):
     assert len(Loop.rung) == 10
 
 
+@Promise("timer-travels")
 @once
-async def test_equal_timers_of_one_instance_all_fire(sim):
+async def test_equal_timers_from_before_and_after_a_move_all_fire(sim):
     cls = alarms()
     ref, a = await on_a_host_that_can_leave(sim, cls)
     for _ in range(2):
         await ref.call(cls.arm, 10, 1)
     await a.shutdown()
+    await ref.call(cls.arm, 10, 1)
     await trio.sleep(20)
-    assert messages(cls) == [1, 1]
+    assert messages(cls) == [1, 1, 1]
 
 
 @Promise("timer-drop-is-logged")
@@ -486,9 +514,13 @@ async def test_a_timer_that_needs_its_instance_stays_behind(sim, why, end, caplo
 
 
 @Promise("timer-drop-is-logged")
-@pytest.mark.parametrize(("base", "store"), ALL)
+@pytest.mark.parametrize(
+    ("base", "store"), [(StatefulEntity[int], None), (Entity, STORE)]
+)
 @once
-async def test_the_last_host_logs_its_timers(sim, base, store, caplog):
+async def test_the_last_host_logs_the_timers_of_a_state_that_is_not_stored(
+    sim, base, store, caplog
+):
     cls = alarms(base)
     node = await sim.start("a", entities=[cls], store=store)
     await node.entity(cls, "k").call(cls.arm, 60, 1)

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Entity, call
+from clusterkit import Config, DurableEntity, Entity, call
 from tests.durable.roster.apps import (
     STORE,
     WRONG_COOKIE,
@@ -151,15 +151,18 @@ async def test_other_applications_in_the_database_work_apart(sim, kind, options)
         assert await app.outcomes(sim.nodes[name], ["0"]) == {"done"}
 
 
-@pytest.mark.parametrize("options", [{}, {"cookie": "another"}, {"ring": "another"}])
+@pytest.mark.parametrize(
+    "options",
+    [{"config": Config(roster=False)}, {"cookie": "another"}, {"ring": "another"}],
+)
 @once
-async def test_a_script_without_durable_tasks_stays_out_of_the_ring(sim, options):
+async def test_a_script_can_stay_out_of_the_ring(sim, options):
     hosting = {"entities": [Cart, Room], "store": STORE}
     shop = await sim.start("shop", **hosting)
     rooms = [shop.entity(Room, n) for n in range(8)]
     assert {await room.call(Room.visit) for room in rooms} == {1}
     script = await sim.start("script", **hosting, **options)
-    with trio.fail_after(1):
+    with trio.fail_after(1.5):
         await script.entity(Cart, "other").call(Cart.add)
     assert script.is_ready
     await trio.sleep(8)

@@ -1,4 +1,4 @@
-"""Hosts that save the same kind, which is not durable, meet through the store, and never wait."""
+"""Hosts that share a kind without durable tasks meet through the store, and never wait."""
 
 from collections import Counter
 from functools import partial
@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import Config, DurableEntity, Entity, call
+from clusterkit import Config, DurableEntity, Entity, Worker, call
 from clusterkit.durable.enum_upgrade import is_upgrade
 from clusterkit.durable.roster.roster import running_here
 from clusterkit.testing import simulated
@@ -40,6 +40,18 @@ class Survey(Poll, kind="survey"):
 
 class Cart(DurableEntity[int], kind="cart"):
     pass
+
+
+class Bell(Entity, kind="bell"):
+    @call
+    def ring(self) -> str:
+        return self.node.name
+
+
+class Bells(Worker, kind="bells", per_host=1):
+    @call
+    def ring(self) -> str:
+        return self.node.name
 
 
 HOSTING = {"entities": [Poll], "store": STORE}
@@ -93,6 +105,28 @@ async def test_two_workers_lose_no_answered_change(sim, first, second, delay):
         assert {key: await vote(node, key, 0) for key in answered} == answered
 
 
+@Promise("saving-hosts-meet")
+@pytest.mark.parametrize("cls", [Cart, Bell, Bells])
+@once
+async def test_hosts_meet_whatever_their_kind(sim, cls):
+    nodes = await together("ab", partial(sim.start, entities=[cls], store=STORE))
+    await eventually(lambda: {*map(members, nodes.values())} == {"ab"}, 5)
+
+
+@once
+async def test_kinds_without_a_state_answer_while_the_roster_is_out_of_reach(sim):
+    await sim.start("a", entities=[Bell, Bells], store=STORE)
+    await trio.sleep(5)
+    await sim.stop("a")
+    node = await sim.restart("a")
+    sim.store(STORE).down()
+    for key in range(3):
+        assert await node.entity(Bell, key).call(Bell.ring) == "a"
+        assert await node.pool(Bells).call(Bells.ring) == "a"
+        await trio.sleep(10)
+    sim.store(STORE).up()
+
+
 @pytest.mark.parametrize("lead", [-0.3, 0, 0.05, 0.5, 1.2])
 @pytest.mark.parametrize("seconds", [0, 2.5])
 @once
@@ -127,7 +161,7 @@ def test_hosts_without_tasks_start_as_one_cluster(plan):
 @pytest.mark.parametrize(
     "other",
     [
-        {"entities": [Survey, Cart]},
+        {"entities": [Survey]},
         {"config": Config(roster=False)},
         {"ring": "scripts"},
         {"cookie": WRONG_COOKIE},

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio  # noqa: TID251 - most tests run on both loops
 from dataclasses import dataclass
+from unittest.mock import patch
 
 import pytest
 import trio
 
 from clusterkit import Entity, GenServer, StatefulEntity, aio, call, cast
-from clusterkit.errors import JobFailed
+from clusterkit.errors import JobFailed, RemoteFault
+from clusterkit.locks.jobs.runner import JobRunner
 from clusterkit.testing import simulated
 from tests.promises import Promise
 from tests.waiting import until
@@ -318,3 +320,71 @@ async def test_an_entity_keeps_the_changes_of_its_job_and_its_handler(sim, own_n
         assert await node.entity(Account, 1).call(Account.deposit, 100) == total
         await trio.sleep(1)
         await sim.stop("a")
+
+
+def counters(runs, base=StatefulEntity[int]):
+    class Counter(base, kind="counter", always=["main"]):
+        async def init(self):
+            await done(self.node.once("count", self.count, every=1))
+
+        @call
+        def count(self, run):
+            self.state += 1
+            runs.append(self.state)
+
+        @call
+        def finish(self):
+            self.exit()
+
+    return Counter
+
+
+@Promise("job-needs-live-state")
+@pytest.mark.parametrize("base", [StatefulEntity[int], aio.StatefulEntity[int]])
+@once
+async def test_a_singleton_keeps_the_change_of_each_run_through_moves(
+    sim, base, caplog
+):
+    class Slow(counters(runs := [], base)):
+        async def init(self):
+            await (trio if base == StatefulEntity[int] else asyncio).sleep(3)
+            await super().init()
+
+    for name in "abcd":
+        await sim.start(name, entities=[Slow], store="db")
+        await trio.sleep(8)
+    assert sim.nodes["a"].owner("main", kind="counter").id != "a"
+    assert runs == [*range(1, len(runs) + 1)]
+    assert len(runs) > 10
+    assert "job_failed" not in caplog.text
+
+
+@Promise("job-needs-live-state")
+@once
+async def test_a_run_spares_an_instance_that_ends_while_the_attempt_is_saved(sim):
+    cls = counters(runs := [])
+    node = await sim.start("a", entities=[cls], store="db")
+    await until(lambda: runs, 10)
+    attempt = JobRunner._attempt
+
+    async def end_first(runner, *arguments):
+        await node.entity(cls, "main").call(cls.finish)
+        await trio.sleep(0.1)
+        await attempt(runner, *arguments)
+
+    with (
+        patch.object(JobRunner, "_attempt", end_first),
+        patch.object(cls, "init", lambda _: None),
+    ):
+        before = len(runs)
+        await trio.sleep(3)
+    assert len(runs) == before
+
+
+@Promise("job-needs-live-state")
+@once
+async def test_a_schedule_needs_a_key_that_always_runs(sim):
+    cls = counters([])
+    node = await sim.start("a", entities=[cls], store="db")
+    with pytest.raises(RemoteFault, match=r"ConfigError.*always="):
+        await node.entity(cls, "other").call(cls.finish)
