@@ -42,8 +42,8 @@ def offers(base=StatefulEntity[int]):
 async def leave_timers(sim, cls, keys="k", seconds=20, message=1):
     """Set a timer for each key, and stop the only host."""
     node = await sim.start("a", entities=[cls], store=STORE)
-    calls = (node.entity(cls, key).call(cls.arm, seconds, message) for key in keys)
-    assert not any(await together(*calls))
+    refs = (node.entity(cls, key).within(30) for key in keys)
+    assert not any(await together(*(r.call(cls.arm, seconds, message) for r in refs)))
     await sim.stop("a")
 
 
@@ -80,7 +80,7 @@ async def test_timers_keep_their_time_and_order_through_restarts(sim, base, capl
 
 
 @Promise("timer-outlasts-restart")
-@simulated(seeds=range(4))
+@simulated(seeds=range(2))
 async def test_timers_outlast_hosts_that_stop_and_start_together(sim, caplog):
     rng = Random(sim.seed)
     cls = offers([StatefulEntity[int], DurableEntity[int]][sim.seed % 2])

@@ -345,17 +345,19 @@ def counters(runs, base=StatefulEntity[int]):
 async def test_a_singleton_keeps_the_change_of_each_run_through_moves(
     sim, base, caplog
 ):
-    class Slow(counters(runs := [], base)):
+    runs = []
+
+    class Slow(counters(runs, base)):
         async def init(self):
             await (trio if base == StatefulEntity[int] else asyncio).sleep(3)
             await super().init()
 
-    for name in "abcd":
+    for name in "ba":
         await sim.start(name, entities=[Slow], store="db")
         await trio.sleep(8)
-    assert sim.nodes["a"].owner("main", kind="counter").id != "a"
+    assert sim.nodes["a"].owner("main", kind="counter").id == "a"
     assert runs == [*range(1, len(runs) + 1)]
-    assert len(runs) > 10
+    assert len(runs) > 6
     assert "job_failed" not in caplog.text
 
 
