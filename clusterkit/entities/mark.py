@@ -5,9 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-import msgpack
-
 from clusterkit.entities.handover.protocol import is_timer
+from clusterkit.values.packed.headers import pack, unpack
 
 TICKS: Final = b"\xc3"
 """The mark of a ticker without one-off timers: the encoded `True`."""
@@ -29,15 +28,15 @@ class Mark(NamedTuple):
 
     def encoded(self) -> bytes:
         """Return it as the store has it."""
-        return bytes(msgpack.packb([*self]))
+        return pack([*self])
 
 
 def read_mark(data: bytes) -> Mark | None:
     """Return the mark in a row; None if it is damaged."""
     if data == TICKS:
         return Mark(ticks=True, version=0, timers=[])
-    with suppress(ValueError):
-        match msgpack.unpackb(data):
+    with suppress(ValueError, TypeError):
+        match unpack(data):
             case [bool(ticks), int(version), list(timers), *_]:
                 if all(map(is_timer, timers)):
                     return Mark(ticks, version, timers)
