@@ -265,7 +265,9 @@ def sensors(base=clusterkit.StatefulEntity[int]):
 
 
 @Promise("ticker-returns")
-@pytest.mark.parametrize("base", [clusterkit.StatefulEntity[int], aio.Entity])
+@pytest.mark.parametrize(
+    "base", [clusterkit.StatefulEntity[int], aio.Entity, aio.DurableEntity[int]]
+)
 @pytest.mark.parametrize("moves", [False, True])
 @once
 async def test_a_loop_of_init_returns_only_while_it_goes_on(sim, base, moves):
@@ -286,6 +288,32 @@ async def test_a_loop_of_init_returns_only_while_it_goes_on(sim, base, moves):
         await trio.sleep(8)
         assert cls.starts == ["inf"]
         await sim.stop("a")
+
+
+@Promise("ticker-returns")
+@pytest.mark.parametrize("end", ["delete", "erase"])
+@once
+async def test_the_loop_of_a_deleted_durable_entity_does_not_return(sim, end):
+    class Probe(sensors(clusterkit.DurableEntity[int])):
+        @call
+        def change(self, *, deletes):
+            self.state += 1
+            if deletes:
+                self.delete()
+
+    a = await sim.start("a", entities=[Probe], store="db")
+    await a.entity(Probe, "inf").call(Probe.change, deletes=False)
+    await trio.sleep(15)
+    if end == "erase":
+        await a.erase(Probe, "inf")
+    else:
+        await a.entity(Probe, "inf").call(Probe.change, deletes=True)
+    await trio.sleep(15)
+    await sim.stop("a")
+    Probe.starts.clear()
+    await sim.restart("a")
+    await trio.sleep(8)
+    assert Probe.starts == []
 
 
 @pytest.mark.parametrize(
