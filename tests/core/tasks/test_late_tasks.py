@@ -277,3 +277,26 @@ async def test_the_overtime_comes_out_of_the_time_of_the_shutdown(sim):
             nursery.start_soon(sim.stop, "a")
             await trio.sleep(8)
             await order(ref, 1, 1000)
+
+
+@Promise("late-task-gets-grace")
+@pytest.mark.parametrize("cls", [Mailer, AioMailer, DurableMailer])
+@pytest.mark.parametrize("slow", ["init", "handler"])
+@once
+async def test_the_last_host_waits_for_a_task_that_is_about_to_start(sim, cls, slow):
+    class Slow(cls):
+        async def init(self):
+            await self.sleep(slow == "init")
+
+        @call
+        async def order_later(self):
+            await self.sleep(slow == "handler")
+            await self.order(1)
+
+    began, sent = [], []
+    web, _ = await hosts(sim, "a", partial(Slow, began, sent), store="app.db")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(web.ref(Slow, "cart", key="k").call, Slow.order_later)
+        await trio.sleep(0.3)
+        await sim.stop("a")
+    assert began == sent == [1]
