@@ -149,26 +149,6 @@ async def test_a_worker_returns_after_exit(sim, router):
     assert (len(router.starts), len(router.ends)) == (12, 10)
 
 
-@Promise("pool-survives-rolling-restart", "pool-call-runs-once")
-@once
-async def test_a_rolling_restart_fails_no_call(sim, router):
-    pool = await cluster(sim, router)
-
-    async def deploy():
-        for name in "ab":
-            await trio.sleep(1)
-            await sim.stop(name)
-            await sim.restart(name)
-            await sim.converged()
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(deploy)
-        jobs = [(n, 0.3) for n in range(100)]
-        hosts = await outcomes(pool.within(30), router, jobs, every=0.05)
-    assert set(hosts) == {"a", "b"}
-    assert router.runs == Counter(range(100))
-
-
 @Promise("pool-delays-readiness", "pool-survives-rolling-restart")
 @pytest.mark.parametrize("by", ["restart", "offline"])
 @once

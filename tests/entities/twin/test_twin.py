@@ -73,6 +73,18 @@ def test_users_notice_only_a_pause(case):
     judge(violations, PROMISES, story)
 
 
+@Promise("pool-survives-rolling-restart", "pool-call-runs-once")
+@pytest.mark.parametrize("front", ["trio", "asyncio"])
+def test_a_rolling_restart_fails_no_call_that_waits_for_a_worker(front):
+    script = tuple(Request(1.5 + n / 50, 0, "slow") for n in range(16))
+    roll = (Event(2, "roll"),)
+    case = Case(
+        "worker", ("slow",), script, roll, hosts=2, caller="member", front=front
+    )
+    violations, story = compare(case)
+    judge(violations, PROMISES, story)
+
+
 def public_names():
     return {name for cls in CLASSES for name in vars(cls) if not name.startswith("_")}
 
