@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Entity, call, cast
+from clusterkit import DurableEntity, Entity, call, cast, task
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from tests.promises import Promise
@@ -124,3 +124,30 @@ async def test_the_only_host_ends_although_its_own_casts_cannot_go_back(sim):
     await trio.sleep(0.5)
     with trio.fail_after(3):
         await sim.stop("a")
+
+
+@Promise("failed-start-passes-messages-on")
+@both
+@once
+async def test_a_task_learns_at_once_of_a_start_that_no_other_host_can_make(sim, cls):
+    class Mailer(Entity):
+        @call
+        async def order(self):
+            await self.send.start()
+
+        @task(grace=10)
+        async def send(self, run):
+            await trio.sleep(1)
+            with trio.fail_after(2), pytest.raises(RemoteFault):
+                await self.node.ref(cls, "user", key="k").call(cls.get)
+            sent.append(self.node.name)
+
+    sent, kinds = [], {"cart": Mailer, "user": partial(cls, [], "a")}
+    a = await sim.start("a", entities=kinds, store="app.db")
+    b = await sim.start(
+        "b", entities={"cart": Mailer}, seeds=[a.address], store="app.db"
+    )
+    await trio.sleep(3)
+    await b.ref(Mailer, "cart", key=key_at(b, "a")).call(Mailer.order)
+    await sim.stop("a")
+    assert sent == ["a"]
