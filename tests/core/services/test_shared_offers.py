@@ -11,7 +11,7 @@ import trio
 from clusterkit import Entity, GenServer, Worker, aio, call, cast
 from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.testing import simulated
-from tests.entities.carts import hosts, key_at
+from tests.entities.carts import counts, hosts, key_at
 from tests.promises import Promise
 from tests.waiting import until
 
@@ -146,6 +146,8 @@ async def test_a_provider_restarts_after_another_has_changed_its_info(sim, kind)
 
 
 class Gateway(Entity):
+    idle = 10
+
     async def init(self):
         await done(self.node.services.advertise("db", self.node.name))
 
@@ -167,15 +169,18 @@ class AioGateway(Gateway, aio.Entity):
 
 @Promise("service-offer-follows-entity")
 @pytest.mark.parametrize("cls", [Gateway, AioGateway])
+@pytest.mark.parametrize("state", ["running", "idle", "crashed"])
 @once
-async def test_the_offer_of_an_entity_moves_with_it(sim, cls):
+async def test_the_offer_of_an_entity_moves_with_it(sim, cls, state):
     web, a, _ = await hosts(sim, "ab", cls)
     gateway = web.ref(cls, "cart", key=key_at(web, "a"))
     await gateway.call(cls.touch)
-    await until(lambda: infos(web) == ["a"])
+    if state == "crashed":
+        await gateway.cast(cls.crash)
+    await trio.sleep(2 * cls.idle if state == "idle" else 1)
+    assert counts(a).active == (state == "running")
+    assert infos(web) == ["a"]
     a.set_online(False)
-    await trio.sleep(1)
-    await gateway.call(cls.touch)
     await until(lambda: infos(web) == ["b"])
 
 
