@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 WAIT_SHARE: Final = 0.75
 """Share of `call_timeout`, or of a call's shorter timeout, for which a message waits. The
-rest is for the move."""
+rest is for the move. A call waits less if the entity's start or its handlers take long."""
 
 
 class HoldBack:
@@ -94,10 +94,17 @@ class HoldBack:
         elif record[m.KIND] == m.CALL:
             deadline, timeout = stated(self._activation, record, origin, deadline)
             if deadline < inf:
-                self._until = min(self._until, deadline - timeout * (1 - WAIT_SHARE))
+                self._until = min(self._until, deadline - self._rest(timeout))
         longest = runtime.config.call_timeout * WAIT_SHARE
         self._until = min(self._until, runtime.now() + longest)
         return True
+
+    def _rest(self, timeout: float) -> float:
+        """Return the seconds that the next call needs after its wait, on the next host."""
+        handlers = (len(self._waiting) + 1) * self._tasks.starter_seconds
+        return (
+            timeout * (1 - WAIT_SHARE) + self._activation.kind.start_seconds + handlers
+        )
 
     def _is_awaited(self, record: list[Any]) -> bool:
         """Return whether a call comes from a task, or from a kind that a task is calling."""

@@ -133,6 +133,23 @@ async def test_a_short_drain_timeout_leaves_time_for_the_wait(sim):
 
 
 @Promise("move-holds-starters-back")
+@pytest.mark.parametrize(("start", "handler"), [(2.2, 0), (1.5, 0.6)])
+@once
+async def test_a_held_call_has_time_left_for_slow_code(sim, start, handler):
+    class Slow(Mailer):
+        async def init(self):
+            await trio.sleep(start)
+
+        @call
+        async def order(self, number):
+            await trio.sleep(handler)
+            await super().order(number)
+
+    began, *_ = await play(sim, Slow, order)
+    assert sorted(began) == [*range(24)]
+
+
+@Promise("move-holds-starters-back")
 @once
 async def test_casts_that_start_tasks_go_to_the_next_host_in_order(sim):
     class Noting(Mailer):
