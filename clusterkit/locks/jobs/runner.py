@@ -239,6 +239,8 @@ class JobRunner:
             late = min(-seconds, trio.current_time() - self._created)
             if late > LONGEST_SLEEP and not (progress.is_open and progress.attempt):
                 self._log_delay("offline", f"{obstacle}; no other has begun")
+                if self._in_actor and self._in_actor.is_void:
+                    self.stop(obstacle)
             await trio.sleep(AFTER_ERROR)
 
     def _seconds_until_due(self, progress: JobProgress, now: int) -> float:

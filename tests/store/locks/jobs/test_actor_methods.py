@@ -390,3 +390,26 @@ async def test_a_schedule_needs_a_key_that_always_runs(sim):
     node = await sim.start("a", entities=[cls], store="db")
     with pytest.raises(RemoteFault, match=r"ConfigError.*always="):
         await node.entity(cls, "other").call(cls.finish)
+
+
+@Promise("job-needs-live-state")
+@once
+async def test_a_node_gives_up_a_job_whose_instance_has_ended(sim, caplog):
+    jobs = []
+
+    class Welcome(StatefulEntity[int], kind="welcome"):
+        @call
+        def begin(self):
+            jobs.append(self.node.once("greet", self.greet))
+            self.exit()
+
+        @call
+        def greet(self, run):
+            self.state += 1
+
+    node = await sim.start("a", entities=[Welcome], store="db")
+    sim.store("db").latency(0.01)
+    await node.entity(Welcome, "k").call(Welcome.begin)
+    with trio.fail_after(70), pytest.raises(JobFailed, match="has ended"):
+        await jobs[0].wait()
+    assert "job_delayed" in caplog.text
