@@ -10,7 +10,7 @@ import msgpack
 import pytest
 import trio
 
-from clusterkit import DurableEntity, StatefulEntity, aio, call
+from clusterkit import Config, DurableEntity, StatefulEntity, aio, call
 from clusterkit.entities.keeper import BATCH
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
@@ -159,6 +159,23 @@ async def test_marks_of_several_batches_all_return(sim):
     await sim.restart("a")
     await trio.sleep(4)
     assert keys_rung(cls) == Counter(keys)
+
+
+@Promise("timer-outlasts-restart")
+@once
+async def test_distant_timers_leave_room_on_a_small_host(sim, caplog):
+    cls, keys = offers(), [*map(str, range(12))]
+    await leave_timers(sim, cls, keys, seconds=100)
+    config = Config(max_entities=8)
+    node = await sim.start("b", entities=[cls], store=STORE, config=config)
+    await trio.sleep(5)
+    left = [key for (key,) in marks(sim)]
+    assert len(left) == 8
+    for key in "new", "newer", left[0]:
+        await node.entity(cls, key).call(cls.disarm, 1)
+    await trio.sleep(96)
+    assert keys_rung(cls) == Counter({*keys} - {left[0]})
+    assert not dropped(caplog)
 
 
 @Promise("timer-drop-is-logged")
