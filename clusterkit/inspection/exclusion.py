@@ -34,6 +34,8 @@ async def start_blocked(request: InspectionRequest) -> AsyncIterator[None]:
         await other.wait()
     repairs[name] = trio.Event()
     try:
+        if request.host and (keeper := request.host.keepers.get(request.kind_name)):
+            await keeper.wait_for_claim(request.key)  # or the repair misses its timers
         yield
     finally:
         repairs.pop(name).set()

@@ -141,6 +141,23 @@ async def test_a_start_finds_timers_that_were_stored_after_the_search(sim, base)
     assert (cls.rung, marks(sim)) == ([], [])
 
 
+@Promise("timer-outlasts-restart")
+@simulated(seeds=[2, 5])
+async def test_an_erasure_during_a_claim_ends_the_timers(sim):
+    cls, keys = offers(), [*map(str, range(25))]
+    await leave_timers(sim, cls, keys, seconds=3)
+    sim.store(STORE).latency(0.02, spread=0.06)
+    node = await sim.restart("a")
+
+    async def erase(key):
+        await trio.sleep(int(key) * 0.025)
+        await node.erase(cls, key)
+
+    assert not any(await together(*map(erase, keys)))
+    await trio.sleep(4)
+    assert (cls.rung, marks(sim)) == ([], [])
+
+
 @once
 async def test_a_start_without_timers_needs_one_read(sim):
     cls = offers()
