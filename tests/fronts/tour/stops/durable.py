@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from clusterkit import DurableEntity, Log, Rejected, call
+from clusterkit import Config, DurableEntity, Log, Rejected, call
 from clusterkit.errors import ConfigError, KeyReused
 from tests.fronts.tour.fronts import until
 from tests.fronts.tour.recorder import hook
@@ -133,7 +133,11 @@ class Price(DurableEntity[dict[str, int]], kind="price", version=2):
         return self.state
 
 
-@Needs(entities=[OldPrice], store=True, options=lambda _: {"entities": [Price]})
+def _new_and_apart(_):
+    return {"entities": [Price], "config": Config(roster=False)}
+
+
+@Needs(entities=[OldPrice], store=True, options=_new_and_apart)
 async def migration(node, stranger):
     await stranger.call("price/tea", "put", 3)
     await stranger.shutdown()
