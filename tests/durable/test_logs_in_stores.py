@@ -156,7 +156,7 @@ async def test_a_user_who_may_create_nothing_needs_an_administrator(postgres):
     with pytest.raises(StoreReadOnly, match=r"ck_log_entry.*fourth part of.*store sql"):
         async with node_with(url, entities=[Journal]):
             pass
-    async with node_with(other, "b", entities=[Plain]) as plain:
+    async with node_with(other, "b", entities=[Plain], roster=False) as plain:
         await plain.entity(Plain, "k").call(Plain.do, "delete")
         dialect = Dialect("postgresql", "ck_", name)
         postgres.execute(script(dialect).split("\n\n")[3])

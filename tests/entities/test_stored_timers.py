@@ -18,8 +18,8 @@ from tests.durable.inspection.repairs import request
 from tests.promises import Promise
 from tests.store.nodes import together
 
+from .alarms import alarms, dropped, messages
 from .saves import STORE
-from .test_travelling_timers import alarms, dropped, messages
 
 once = simulated(seeds=[0])
 stored = pytest.mark.parametrize(

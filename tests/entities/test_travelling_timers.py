@@ -1,12 +1,7 @@
 """An entity's one-off timers go wherever its state goes, and some end with their instance."""
 
-import asyncio  # noqa: TID251
-from collections import Counter
 from contextlib import suppress
-from dataclasses import dataclass
-from enum import StrEnum
-from math import inf, nan
-from typing import ClassVar
+from math import nan
 from unittest.mock import patch
 
 import pytest
@@ -28,6 +23,7 @@ from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from tests.promises import Promise
 
+from .alarms import Ring, Tone, alarms, dropped, messages
 from .saves import STORE
 
 once = simulated(seeds=[0])
@@ -39,61 +35,6 @@ STATEFUL = [
 ]
 TYPED = [*STATEFUL, pytest.param(DurableEntity[int], STORE, id="durable")]
 ALL = [*TYPED, pytest.param(Entity, None, id="plain")]
-
-
-class Tone(StrEnum):
-    LOUD = "loud"
-
-
-@dataclass
-class Ring:
-    times: int
-
-
-def alarms(base=StatefulEntity[int], idle_time=inf):
-    """Return a class whose `rung` lists the key, message and time of each timer."""
-    sleep = asyncio.sleep if base == aio.StatefulEntity[int] else trio.sleep
-
-    class Alarm(base, kind="alarm"):
-        idle = idle_time
-        rung: ClassVar[list] = []
-        ends: ClassVar[Counter] = Counter()
-
-        @call
-        def arm(self, seconds, message):
-            self.send_after(seconds, message)
-
-        @call
-        def disarm(self, message):
-            self.cancel_timer(message)
-
-        @cast
-        async def replace(self, old, new, seconds):
-            self.cancel_timer(old)
-            self.send_after(1, new)
-            await sleep(seconds)
-            raise OSError("on purpose")
-
-        @call
-        async def crash(self, old, new):
-            await self.replace(old, new, 0)
-
-        @call
-        def finish(self):
-            self.exit()
-
-        def handle_info(self, message: Tone | Ring | tuple | int):
-            self.note(message)
-
-        def note(self, message):
-            self.rung.append(
-                (self.key, message, self._clusterkit_process.runtime.now())
-            )
-
-        def terminate(self, reason):
-            self.ends[reason] += 1
-
-    return Alarm
 
 
 async def start(sim, cls, store=None, names="ab", **options):
@@ -113,15 +54,6 @@ async def on_a_host_that_can_leave(sim, cls, store=None, **options):
         if web.owner(key, kind="alarm").id == "a":
             return web.entity(cls, key), a
     raise AssertionError("a owns no key")
-
-
-def messages(cls):
-    return [message for _, message, _ in cls.rung]
-
-
-def dropped(caplog):
-    records = [r for r in caplog.records if getattr(r, "event", "") == "timer_dropped"]
-    return " ".join(record.getMessage() for record in records)
 
 
 @Promise("timer-travels")

@@ -10,9 +10,9 @@ from tests.marks import LONG
 ROUNDS = int(os.environ.get("CLUSTERKIT_TEST_STORE_FAULTS") or LONG)
 
 
-def node_with(store, name="a", *, timeout=30.0, **options):
+def node_with(store, name="a", *, timeout=30.0, roster=True, **options):
     """A node on loopback, with a time limit that a busy machine does not reach."""
-    config = Config(store_timeout=timeout)
+    config = Config(store_timeout=timeout, roster=roster)
     return create_cluster(
         name, port=0, cookie="test", store=store, config=config, **options
     )
