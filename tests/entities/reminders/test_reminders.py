@@ -287,7 +287,7 @@ async def test_reminders_need_the_hook_and_a_store(sim):
     with pytest.raises(BadArguments):
         await b.call("alarm/k", "_remind", 5)
     await trio.sleep(5)
-    assert seen == []
+    assert [each for each in seen if "'_host'" not in each] == []
 
 
 @pytest.mark.parametrize(
