@@ -144,6 +144,36 @@ def test_of_two_namesakes_the_raised_class_catches_and_so_does_its_code(has_code
         assert type(arrived(code, details, attributes | {ORIGIN: origin})) is first
 
 
+class Refusal(str, Enum):  # noqa: UP042 - unlike a StrEnum, it prints its name
+    FUNDS = "too little money"
+
+
+class Labelled(str, Enum):  # noqa: UP042
+    FUNDS = "funds"
+
+    def __str__(self):
+        return "Please top up."
+
+
+Level = Enum("Level", "LOW", type=int)
+
+
+@pytest.mark.parametrize(
+    ("args", "text"),
+    [
+        ((Refusal.FUNDS,), "too little money"),
+        ((Refusal.FUNDS, Tier.PRO, 3), "('too little money', 'pro', 3)"),
+        ((Level.LOW,), "1"),
+        ((Labelled.FUNDS,), "Please top up."),
+        ((Why.FUNDS,), "Why.FUNDS"),
+    ],
+)
+def test_its_text_has_the_value_of_a_member_that_is_a_text_or_number(args, text):
+    for error in Rejected(*args), arrived(*form_of(Rejected(*args))):
+        assert str(error) == text
+        assert [*map(type, error.args)] == [*map(type, args)]
+
+
 class Mixed(Rejected):
     lines: Sequence[float]
     token: SecretStr
