@@ -105,6 +105,88 @@ async def test_a_step_whose_try_has_failed_gets_no_second_key(sim):
     assert len({*shop.calls}) == 1
 
 
+async def sleeping(shop, order, run):
+    await run.sleep("a week", 5)
+
+
+async def expiring(shop, order, run):
+    await run.until("paid", lambda: None, timeout=5)
+
+
+async def timed_out(shop, order, run):
+    with suppress(TimeoutError):
+        async with run.timeout("a week", 5):
+            await run.until("paid", lambda: None)
+
+
+async def in_a_branch(shop, order, run):
+    await shop.together(partial(run.sleep, "a week", 5), partial(run.sleep, "a day", 2))
+
+
+@Promise("renamed-step-stops-saga")
+@on_both_loops
+@pytest.mark.parametrize("wait", [sleeping, expiring, timed_out, in_a_branch])
+@once
+async def test_a_step_before_a_stored_wait_may_be_removed(sim, caplog, wait, loop):
+    async def steps(shop, order, run):
+        if not shop.is_new:
+            await run.step("first reminder", order.charge)
+        await wait(shop, order, run)
+        await run.step("second reminder", order.charge)
+        await run.sleep("another week", 12)
+        await run.step("last reminder", order.charge)
+
+    shop = Shop(steps, loop)
+    await shop.start(sim)
+    await shop.deploy()
+    await shop.deploy()
+    assert (await shop.end(within=60)).outcome == "done"
+    assert len(shop.calls) == len({*shop.calls}) == 3
+    assert not events(caplog, "task_stuck")
+
+
+async def behind_a_step(shop, order, run):
+    for name in ["reserve", "pay"] if shop.is_new else ["charge", "reserve"]:
+        await run.step(name, order.charge if name != "reserve" else int)
+
+
+async def behind_a_new_wait(shop, order, run):
+    if shop.is_new:
+        await run.sleep("cooling off", 12)
+    await run.step(shop.name, order.charge)
+
+
+async def after_a_wait(shop, order, run):
+    await run.until("ordered", lambda: True)
+    await run.step(shop.name, order.charge)
+
+
+async def into_a_timeout(shop, order, run):
+    if not shop.is_new:
+        await run.step("charge", order.charge)
+    async with run.timeout("deadline", 3600):
+        if shop.is_new:
+            await run.step("pay", order.charge)
+        await run.sleep("delivery", 5)
+
+
+@Promise("renamed-step-stops-saga")
+@on_both_loops
+@pytest.mark.parametrize(
+    "steps", [behind_a_step, behind_a_new_wait, after_a_wait, into_a_timeout]
+)
+@once
+async def test_a_renamed_step_that_passes_no_stored_wait_stops_it(
+    sim, caplog, steps, loop
+):
+    shop = Shop(steps, loop)
+    await shop.start(sim)
+    await shop.deploy()
+    await shop.deploy()  # the new wait is now a stored one
+    assert (len(shop.calls), shop.ends) == (1, [])
+    assert events(caplog, "task_stuck")
+
+
 @once
 async def test_an_operator_lets_an_inserted_equal_step_run(sim):
     async def steps(shop, order, run):
