@@ -37,7 +37,11 @@ class Pacing:
                 self._commits.runtime.timers.call_after(0, self._begin_slice)
             if not self.slices or self._burst % SLICE == 1:
                 self.slices.append(self._commits.new_event())
-            await self.slices[-1].wait()
+            try:
+                await self.slices[-1].wait()
+            except BaseException:
+                self._commits.note_interruption()
+                raise
             self._commits.require_alive()
 
     def leave(self) -> None:

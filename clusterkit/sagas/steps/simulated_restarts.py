@@ -68,6 +68,13 @@ class SimulatedRestarts:
         elif name == self.last:
             self.last = None
 
+    def forget(self, names: list[str]) -> None:
+        """Drop what is known of the steps of a finished item."""
+        for name in names:
+            self._arguments.pop(name, None)
+            self._skipped_before.pop(name, None)
+            self.timeouts.discard(name)
+
     def repeats(self, name: str, step: Step | None, arguments: Any) -> bool:
         """Return whether a step has the same arguments as before the restart, even inside objects.
 

@@ -20,7 +20,7 @@ from .sagas import Saga, once
 @Promise("steps-wait-for-cancelled-try")
 def test_a_barrier_opens_when_all_tries_before_it_have_ended():
     for ends in permutations("abcde"):
-        tries, barriers = RunningTries(None), {}
+        tries, barriers = RunningTries(None, {}), {}
         for names in "ab", "abc", "abcd":
             for name in names:
                 tries.add(name)
