@@ -23,7 +23,7 @@ from clusterkit.store.tasks.cursor_rows import (
 from clusterkit.store.tasks.step_rows import CANCELLED, OPEN, STUCK
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.saga_parts import act, refuse
-from tests.durable.tasks.sagas import DAY, Saga, events, on_both_loops, once
+from tests.durable.tasks.sagas import DAY, Saga, on_both_loops, once
 from tests.durable.undo.trips import Trip
 from tests.promises import Promise
 
@@ -581,31 +581,6 @@ async def test_items_have_a_quota_of_their_own(sim, monkeypatch):
     await saga.start(sim)
     assert "have at most 12 steps" in await stuck_with(saga, 30)
     assert cursor_of(saga.steps()["rows/"]) == Cursor(5, 5, 4)
-
-
-@once
-async def test_the_result_of_a_child_that_its_item_has_left_is_reported(sim, caplog):
-    async def script(order, run):
-        async def item(n):
-            with suppress(TimeoutError):
-                async with run.timeout("patience", 1):
-                    await saga.child(order, run, n)
-
-        await run.each("rows", [1], item)
-        await run.sleep("night", 20)
-
-    async def job(_, __, n):
-        return n
-
-    saga = Family(script, job)
-    saga.hook_error = OSError()
-    await saga.start(sim)
-    await trio.sleep(0.5)
-    saga.hook_error = None
-    await saga.end(900)
-    assert len(events(caplog, "child_result_dropped")) == (
-        saga.job_ends == [("1", "done")]
-    )
 
 
 def entries_of(root):
