@@ -1,4 +1,3 @@
-import asyncio
 from dataclasses import dataclass
 
 from documents import Document
@@ -30,19 +29,18 @@ class Batch(aio.DurableEntity[Progress], kind="batch", must_exist=True):
 
     @saga
     async def process(self, run: TaskRun, tenant: str, files: dict[str, str]) -> None:
-        async def summarize(n: int, name: str) -> None:
+        async def summarize(item: tuple[int, str]) -> None:
+            n, name = item
             document = self.node.entity(Document, f"{self.key}/{n}")
             try:
                 text = await run.child(
-                    f"summarize {n}", document, Document.summarize, tenant, files[name]
+                    "summarize", document, Document.summarize, tenant, files[name]
                 )
             except (Rejected, StepFailed):
                 text = None
-            await run.update(f"record {n}", self.record, Summary(name, text))
+            await run.update("record", self.record, Summary(name, text))
 
-        async with asyncio.TaskGroup() as group:
-            for n, name in enumerate(files):
-                group.create_task(summarize(n, name))
+        await run.each("documents", list(enumerate(files)), summarize, window=100)
 
     def record(self, summary: Summary) -> None:
         self.summaries.append(summary)
