@@ -22,6 +22,7 @@ from clusterkit.errors import (
 )
 from clusterkit.store.state.statements import LoadSubquery
 from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
+from clusterkit.store.tasks.cursor_rows import EACH
 from clusterkit.store.tasks.record_rows import PARKED, task_name
 from clusterkit.store.tasks.step_rows import OPEN, Step, parse_id, parse_step
 from clusterkit.values.rows.row import parse_row
@@ -90,6 +91,8 @@ def _may_create(cls: Any, row: Loaded, waiting: set[int]) -> bool:
         if state == PARKED:
             waiting.add(start)
     for row_id, step in steps.items():
+        if step.verb == EACH:  # the steps of its items say what it waits for
+            continue
         needs_state = step.verb == "until" or step.error_type == NoSuchEntity.__name__
         if step.status == OPEN and needs_state:
             creators.discard(parse_id(row_id)[0])

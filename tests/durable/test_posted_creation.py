@@ -45,6 +45,11 @@ class Batch(DurableEntity[int], kind="batch", must_exist=True):
         await run.update("create", self.submit, 0)
 
     @saga(public=True)
+    async def spread(self, run, seconds: float) -> None:
+        await run.each("parts", [seconds], lambda one: run.sleep("wait", one))
+        await run.update("create", self.submit, 0)
+
+    @saga(public=True)
     async def hurry(self, run, seconds: float) -> None:
         async with run.timeout("limit", 3600):
             await run.step("slow", self.pause, seconds)
@@ -158,7 +163,7 @@ async def test_a_request_that_ends_before_the_creation_may_be_repeated(sim):
 
 
 @pytest.mark.parametrize("is_parked", [False, True])
-@pytest.mark.parametrize("method", [Batch.process, Batch.delegate])
+@pytest.mark.parametrize("method", [Batch.process, Batch.delegate, Batch.spread])
 @once
 async def test_a_request_does_not_wait_for_a_long_wait(
     sim, monkeypatch, method, is_parked
