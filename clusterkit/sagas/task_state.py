@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from clusterkit.errors import DecodeError
 from clusterkit.sagas.lifecycle import ASK, HURRY, RUNNING
 from clusterkit.store.tasks import step_rows as rows
+from clusterkit.store.tasks.cursor_rows import Cursor, cursor_of
 from clusterkit.store.tasks.record_rows import (
     PARKED,
 )
 from clusterkit.text.tasks import FAILING_STATES
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from clusterkit.store.engine import Row
 
@@ -46,12 +47,19 @@ class SeenStep(NamedTuple):
     """A step as operators see it.
 
     `header` is None if the step's row is damaged. `age` is set only while a try is running.
+    `child_state` is set only if the step's child is known to be failing.
     """
 
     name: str
     is_open: bool
     header: rows.Step | None
     age: float | None = None
+    child_state: str | None = None
+
+    @property
+    def cursor(self) -> Cursor | None:
+        """How far it has come, if it is a call of `run.each`."""
+        return cursor_of(self.header) if self.header else None
 
     @property
     def state(self) -> str:
@@ -73,6 +81,16 @@ class SeenStep(NamedTuple):
     def urgency(self) -> int:
         """The rank of its state, if the step is running or failing; otherwise 0."""
         return _URGENCY.get(self.state, 0)
+
+    @property
+    def failure(self) -> int:
+        """The place, from 1, of its own or its child's state in `FAILING_STATES`; otherwise 0.
+
+        A failing step still counts as retrying while its next try runs.
+        """
+        if self.age is not None:
+            return int(bool(self.header and self.header.is_retried))
+        return max(self.urgency, _URGENCY.get(self.child_state or "", 1), 1) - 1
 
     @property
     def order(self) -> tuple[int, str]:
@@ -100,9 +118,8 @@ def state_of(stored: str, steps: Sequence[SeenStep], *, has_begun: bool) -> str:
         steps: Its steps, from `seen_steps`. The finished ones make no difference.
         has_begun: Whether it has an unfinished attempt, or a host works on it.
     """
-    states = {step.state for step in steps}
-    if any(s.age is not None and s.header and s.header.is_retried for s in steps):
-        # A failing step still counts as retrying while its next try runs.
+    states = {step.state for step in steps if not step.cursor}
+    if any(step.age is not None and step.failure for step in steps):
         states.add("retrying")
     if stored not in (RUNNING, PARKED) and "stuck" not in states:
         return stored.replace(" ", "_")
@@ -144,7 +161,24 @@ def seen_steps(
         # Ignore the try if the stored step shows that it has ended since the host's report.
         if header.is_open and header.tries <= failures:
             steps[name] = SeenStep(name, is_open=True, header=header, age=age)
-    return list(steps.values())
+    return with_calls(steps.values())
+
+
+def with_calls(steps: Iterable[SeenStep]) -> list[SeenStep]:
+    """Return the steps, with one for each call of `run.each`, under the name in the saga's code.
+
+    That step is the call's cursor. It replaces the update that marks the call's end. The cancelled
+    commits of a call, such as `pages/7/(end)`, are left out, since the saga's code has no such step.
+    """
+    named = {step.name: step for step in steps}
+    for step in [step for step in named.values() if step.cursor]:
+        del named[step.name]
+        named[step.name[:-1]] = step._replace(name=step.name[:-1])
+    return [s for s in named.values() if s.state != "cancelled" or not _is_commit(s)]
+
+
+def _is_commit(step: SeenStep) -> bool:
+    return step.name.endswith(("/(begin)", "/(end)"))
 
 
 def _is_awaited(step: rows.Step, *, undoes: bool) -> bool:

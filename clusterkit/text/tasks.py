@@ -40,6 +40,18 @@ def ending_of(task: Mapping[str, Any]) -> str:
     return f"undoes after its {cause}"
 
 
+def progress_text(counts: Mapping[str, Any], state: str = "waiting") -> str:
+    """Return how far a call of `run.each` has come. `state` is that of the call's step."""
+    parts = [f"{counts['done']:,} of {counts['total']:,} done"]
+    if unfinished := counts["unfinished"]:
+        parts.append(
+            f"{unfinished:,} {'in progress' if state == 'waiting' else 'unfinished'}"
+        )
+    if failing := counts.get("failing"):
+        parts.append(f"{failing:,} of them failing")
+    return ", ".join(parts)
+
+
 def retry_hint(entity: str) -> str:
     """Return the command that resumes the tasks of `kind/key`, as one can paste it."""
     return f"`tasks retry --of {shlex.quote(entity)}`"

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.cli.output.listings import POSTS
 from clusterkit.cli.output.tables import Style, span_cell, table, time_cell
 from clusterkit.cli.output.tasks import (
+    progress_lines,
     step_error,
     step_title,
     step_wait,
@@ -16,6 +17,7 @@ from clusterkit.cli.output.tasks import (
     task_title,
     undo_cause,
 )
+from clusterkit.text.tasks import progress_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -208,9 +210,11 @@ def _steps(task: Mapping[str, Any], state: str, style: Style) -> str:
     lines = [table(_STEPS, rows, inner, numbers=["FAILURES"])] if rows else []
     if (more := task.get("more", 0)) != 0:
         lines.append(f"… {more:,} more" if more else "… finished steps are not read")
-    lines += undo_cause(task)
+    lines = [*progress_lines(task), *lines, *undo_cause(task)]
     for step in task["steps"]:
+        has_ended = "progress" in step and step["state"] != "waiting"
         notes = [
+            has_ended and progress_text(step["progress"], step["state"]),
             step_error(step),
             step_wait(step),
             step["next_try"] and f"next try at {time_cell(step['next_try'])}",

@@ -22,7 +22,7 @@ from clusterkit.store.tasks.line_rows import NEXT_RUNS, RECORD_ID
 from clusterkit.store.tasks.record_rows import UNDOES
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from clusterkit.sagas.task_record import Tail
     from clusterkit.store.engine import Row, Transaction
@@ -59,11 +59,19 @@ _WAITS: Final = """exists (select 1 from ck_wait w where w.kind = ck_task.kind
 and w.key = ck_task.key and w.task = ck_task.id and w.name = :waits_for
 and w.state = 'waiting')"""
 _COUNT: Final = "select count(*) from ck_task where kind = :kind and key = :key"
+_A_FAILING_STEP: Final = f"""(select 1 from ck_answer where kind = ck_task.kind
+  and key = ck_task.key and id >= 's' || ck_task.id || '+' and id < 's' || ck_task.id || ','
+  and {IS_FAILING} limit 1)"""  # noqa: S608
 _PARKED: Final = f"""select count(*) from (select 1 from (
-  select kind, key, id from ck_task where kind = :kind and {IS_PARKED} limit 5 * :most) task
-  where (select 1 from ck_answer where kind = task.kind and key = task.key
-    and id >= 's' || task.id || '+' and id < 's' || task.id || ',' and {IS_FAILING}
-    limit 1) is null limit :most) waiting"""  # noqa: S608
+  select kind, key, id from ck_task where kind = :kind and {IS_PARKED} limit 5 * :most) ck_task
+  where {_A_FAILING_STEP} is null limit :most) waiting"""  # noqa: S608
+_FAILING: Final = f"""select {_COLUMNS} from ck_task where kind = :kind and key = <key>
+and id >= 0 and {_A_FAILING_STEP} is not null"""  # noqa: S608
+_FAILING_OF_KEYS: Final = {
+    "sqlite": _FAILING.replace("= <key>", "in (select value from json_each(:keys))"),
+    "postgresql": f"""select found.* from unnest(:keys::text[]) given (of_key),
+    lateral ({_FAILING.replace("<key>", "of_key")} offset 0) found""",  # noqa: S608
+}
 _FINISHED: Final = """select count(*) from ck_answer where kind = :kind and key = :key
 and id >= :low and id < :high"""
 
@@ -74,6 +82,8 @@ _FIRST: Final = f"""and substr(data, 1, {len(_DECLARED)}) <> :declared
 order by expires, id limit :limit"""
 _STEPS: Final = f"""{_HEADERS} where kind = :kind and key = :key
 and id >= :low and id < :high {_FIRST}"""
+_CURSORS: Final = f"""{_HEADERS} where kind = :kind and key = :key
+and id >= :low and id < :high and substr(id, length(id)) = '/'"""
 _STEPS_OF_MANY: Final = f"""
 select n, step.* from unnest(:kinds::text[], :keys::text[], :lows::text[], :highs::text[])
   with ordinality as task (of_kind, of_key, low, high, n), lateral ({_HEADERS}
@@ -206,16 +216,37 @@ def read_steps(
     return transaction.execute(_STEPS, **values, declared=_DECLARED.encode())
 
 
+def read_cursors(
+    kind: str, key: str, low: str, high: str, transaction: Transaction
+) -> list[Row]:
+    """Return those steps in a range of ids that are named like a cursor of `run.each`."""
+    return transaction.execute(_CURSORS, kind=kind, key=key, low=low, high=high)
+
+
+def read_failing(
+    kind: str, keys: Collection[str], transaction: Transaction
+) -> list[StoredTaskRow]:
+    """Return those tasks of some entities that have a failing step."""
+    engine = transaction.dialect.engine
+    given = rows.compact_json([*keys]) if engine == "sqlite" else [*keys]
+    found = transaction.execute_by_index(
+        _FAILING_OF_KEYS[engine], kind=kind, keys=given
+    )
+    return [StoredTaskRow(*row) for row in found]
+
+
 def count_tasks(kind: str, key: str, transaction: Transaction) -> int:
     """Return how many tasks an entity has, with the runs that wait in line."""
     return int(transaction.execute(_COUNT, kind=kind, key=key)[0][0])
 
 
 def count_finished(kind: str, key: str, task: int, transaction: Transaction) -> int:
-    """Return how many steps of a task have finished."""
+    """Return how many steps of a task have finished, with those that `run.each` has deleted."""
     low, high = rows.id_range(task)[0], rows.open_range(task)[0]
     [(count,)] = transaction.execute(_FINISHED, kind=kind, key=key, low=low, high=high)
-    return int(count)
+    cursors = read_cursors(kind, key, *rows.id_range(task), transaction)
+    deleted = (rows.parse_step(data).notes.forgotten for _, data in cursors)
+    return int(count) + max(deleted, default=0)
 
 
 def count_failing(kind: str, most: int, transaction: Transaction) -> int:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
 from clusterkit.text.passwords import safe_head
-from clusterkit.text.tasks import current_step, ending_of
+from clusterkit.text.tasks import current_step, ending_of, progress_text
 from clusterkit.text.units import age, amount, duration, long_age, span
 
 if TYPE_CHECKING:
@@ -79,5 +79,6 @@ def query(choices: Mapping[str, str]) -> str:
 FILTERS: Final = (
     *(tone, amount, duration, age, long_age, span, percent, trend),
     *(moment, precise_moment, current_step, ending_of, as_json, query),
+    progress_text,
     safe_head,
 )

@@ -9,6 +9,7 @@ at its cancellation. This *timeline* does not show everything:
 - The first try of a step is not stored while it runs. If a cancel interrupts that try, the step
   appears once the task has ended. It is missing if the entity has left its host's memory in
   between, as it may during long undos.
+- The steps of an item of `run.each` are deleted when the item has finished.
 - A task that has ended keeps its last steps, but not their results. It keeps its own result if
   it is public.
 """
@@ -52,6 +53,7 @@ class Bar(NamedTuple):
     Attributes:
         step: The first of them.
         states: How many have each state.
+        child_states: How many wait for a failing child, by that child's state.
         times: The earliest start and the latest end; empty if all are damaged.
     """
 
@@ -59,6 +61,7 @@ class Bar(NamedTuple):
     last: int
     step: Mapping[str, Any]
     states: Counter[str]
+    child_states: Counter[str]
     times: tuple[float, ...]
 
 
@@ -105,7 +108,7 @@ class StepChart:
         self._steps, self._now = task["steps"], task["now"]
         first, last = int(choices.first or 1), int(choices.last or len(self._steps))
         chosen = {
-            n: step["state"]
+            n: step.get("child_state") or step["state"]
             for n, step in enumerate(self._steps, 1)
             if first <= n <= last and choices.matches(*_words(step))
         }
@@ -128,13 +131,13 @@ class StepChart:
         times = [t for step in known for t in (step["start"], step["end"] or self._now)]
         states = Counter(step["state"] for step in steps)
         extent = (min(times), max(times)) if times else ()
-        return Bar(numbers[0], numbers[-1], steps[0], states, extent)
+        children = Counter(s["child_state"] for s in steps if "child_state" in s)
+        return Bar(numbers[0], numbers[-1], steps[0], states, children, extent)
 
 
 def _words(step: Mapping[str, Any]) -> list[str]:
-    return [
-        step[name] or "" for name in ("name", "verb", "state", "error", "waits_for")
-    ]
+    names = "name", "verb", "state", "child_state", "error", "waits_for"
+    return [step.get(name) or "" for name in names]
 
 
 def _interpolated(x: float, xs: Sequence[float], ys: Sequence[float]) -> float:

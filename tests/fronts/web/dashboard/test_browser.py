@@ -14,6 +14,7 @@ from starlette.routing import Mount
 from clusterkit import Limit, web
 from clusterkit.node.overview.snapshot import Crash, HostWaitRow
 from clusterkit.web.dashboard import stream
+from tests.durable.inspection import imports
 from tests.durable.limits.queues import enqueue, queue
 from tests.fronts.web.dashboard import checkout
 from tests.fronts.web.dashboard.batch import BATCH, STEP, Batches
@@ -393,6 +394,39 @@ def test_in_the_demo_a_node_dies_and_comes_back(page):
 
 
 @pytest.mark.timeout(300)
+def test_from_the_progress_of_a_saga_to_the_stuck_child_of_an_item(page, tmp_path):
+    @asynccontextmanager
+    async def cluster():
+        classes = [imports.Import, imports.Sheet]
+        async with (
+            running(
+                "a", entities=classes, config=PATIENT, store=tmp_path / "app.db"
+            ) as node,
+            serving(web.app(node, operator_secret=SECRET)) as url,
+        ):
+            await imports.submit(node, MARKUP, n40="bug of the child")
+            yield url
+
+    counts = f"{MARKUP}: 12 of 2,000 done, 30 in progress, 1 of them failing"
+    with in_thread(cluster()) as (url, _):
+        page.goto(f"{url}/ui")
+        unlock(page)
+        group = page.locator("#task_groups tr", has_text=counts)
+        group.get_by_role("link", name="import/a", exact=True).click()
+        steps = page.locator("[id^=steps_]", has_text=counts)
+        steps.locator("li", has_text="child stuck").wait_for()
+        steps.get_by_role("link", name="Timeline").click()
+        page.locator(".pinned tr", has_text="child stuck").wait_for()
+        expect(page.locator("#each")).to_contain_text(counts)
+        expect(page.locator("#each progress")).to_have_attribute("value", "12")
+        assert page.locator(".injected").count() == 0
+        assert fits(page, 400)
+        page.locator("#each").get_by_role("link", name=f"{MARKUP}/40").click()
+        expect(page.locator(".bars tr:not(.result)")).to_have_count(2)
+        page.locator("#each").get_by_role("link", name="sheet/a/40").click()
+        expect(page.locator("#timeline")).to_contain_text("NameError: private typo")
+
+
 def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path):
     batches = Batches()
 
@@ -446,7 +480,7 @@ def test_by_keyboard_from_a_group_to_timelines_and_to_its_repair(page, tmp_path)
             lambda r: held.append(r) if is_second_batch(r.request) else r.fallback(),
         )
         page.press("#yes", "Enter")
-        expect(page.locator("progress")).to_have_attribute("value", "50")
+        expect(page.locator("#progress progress")).to_have_attribute("value", "50")
         while not held:
             page.evaluate("0")  # lets Playwright call the handler
         held.pop().fallback()

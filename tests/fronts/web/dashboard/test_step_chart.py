@@ -92,7 +92,8 @@ def test_a_cut_gap_stays_visible_beside_many_short_steps():
 def test_steps_share_a_bar_only_if_fifty_bars_are_too_few(count, size):
     task = task_of(count)
     first, second, *_, last = StepChart(task, Choices()).bars
-    assert first == (1, size, task["steps"][0], {"done": size}, (EPOCH, EPOCH + size))
+    times = EPOCH, EPOCH + size
+    assert first == (1, size, task["steps"][0], {"done": size}, {}, times)
     assert (second.first, second.last, last.last) == (size + 1, 2 * size, count)
 
 
