@@ -125,7 +125,7 @@ class StepCommits:
         """
         if self.is_saga and not self.record.is_wanted and not self.has_cut_cleanup:
             self.has_cut_cleanup = has_branches or (
-                has_cut_cleanup(error) if error else is_cleaning_up()
+                has_cut_cleanup(error) if error else is_cleaning_up(or_except=True)
             )
 
     def begin_turn(self, settled: Latch, *, outlasts_stop: bool = False) -> Turn | None:

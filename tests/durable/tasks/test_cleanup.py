@@ -1,4 +1,4 @@
-"""A cancelled saga runs the steps under its `finally` blocks, and no others."""
+"""A cancelled saga runs the steps of its cleanup, and no others."""
 
 import asyncio  # noqa: TID251
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -187,7 +187,7 @@ async def test_a_loop_that_swallows_the_cancel_begins_no_step(sim, loop, caught)
 @on_both_loops
 @pytest.mark.parametrize("form", ["raise", "group", "swallow"])
 @once
-async def test_no_step_begins_in_a_handler_or_after_the_block(sim, loop, form):
+async def test_a_step_begins_in_the_handler_but_not_after_the_block(sim, loop, form):
     async def reraise(film, run):
         try:
             await run.sleep("rest", DAY)
@@ -217,7 +217,49 @@ async def test_no_step_begins_in_a_handler_or_after_the_block(sim, loop, form):
     rental = Rental(sim, script, loop)
     await rental.begin()
     await rental.cancel()
-    assert await rental.end() == ["remove 0", "hook cancelled"]
+    handled = [] if form == "swallow" else ["report"]
+    assert await rental.end() == [*handled, "remove 0", "hook cancelled"]
+
+
+@Promise("cancel-runs-finally")
+@pytest.mark.parametrize("form", ["trio", "group", "gather"])
+@once
+async def test_a_working_branch_runs_the_steps_of_its_handler(sim, form):
+    async def script(film, run):
+        async def scene(name):
+            if name == "a":
+                await film.do(run, "work a")
+            try:
+                await film.do(run, "work b")
+            except BaseException:
+                await beside(form, lambda one: film.do(run, f"remove {one}"), "b")
+                raise
+
+        await beside(form, scene, "ab")
+
+    rental = Rental(sim, script, "trio" if form == "trio" else "asyncio")
+    rental.troubles = {"work a": DAY, "work b": DAY}
+    await rental.begin()
+    await rental.cancel()
+    assert (await rental.end())[2:] == ["remove b", "hook cancelled"]
+
+
+@Promise("cancel-stops-task")
+@on_both_loops
+@once
+async def test_a_group_after_a_swallowed_cancel_begins_no_step(sim, loop):
+    async def script(film, run):
+        try:
+            with suppress(BaseException):
+                await run.sleep("rest", DAY)
+            await beside(loop, lambda name: film.do(run, name), "ab")
+        finally:
+            await film.do(run, "remove")
+
+    rental = Rental(sim, script, loop)
+    await rental.begin()
+    await rental.cancel()
+    assert await rental.end() == ["remove", "hook cancelled"]
 
 
 @Promise("cancel-stops-task")

@@ -1,0 +1,311 @@
+"""`CleanupShields`: lets the cancellation of a branch wait for the steps of its cleanup.
+
+Say one branch of a task group fails while another is releasing its machine under `finally`. Each
+step or wait of that block runs in a shield, and returns its outcome as if nothing had happened.
+The cancellation takes effect at the branch's first `await` that is no such step or wait.
+
+The cancellation does not wait in these cases:
+
+- A `run.timeout` expires, or an operator cancels the saga (`end_waits`).
+- The run ends. A later run then does the cleanup.
+- The wait is a `run.until` without a deadline. It may need what a cancelled branch would have done.
+- The block has branches of its own, which may race. A race cancels its losers at once. The
+  block's waits are always interrupted, since nothing could end a losing wait afterwards.
+
+A replay takes the same path, because it shields the stored steps, too. But it does not shield a
+step that was cancelled without having made a cancellation wait; see the note `waited`.
+"""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.runner import Shield
+from clusterkit.actors.tasks.scopes import current_scope
+from clusterkit.entities.failures import DeadlinePassed
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.sagas.cleanup import blocks
+from clusterkit.sagas.undo.leftovers import leftover, log_after, log_all
+from clusterkit.store.tasks.step_notes import Notes
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable
+
+    from clusterkit.durable.turn import Turn
+    from clusterkit.sagas.durable_tasks import DurableTasks
+    from clusterkit.sagas.steps.branches import Branch
+    from clusterkit.sagas.steps.runner import StepRunner
+    from clusterkit.sagas.task_record import TaskRecord
+    from clusterkit.store.tasks.step_rows import Step
+
+GRACE: Final = 8
+"""Passes of the loop for which a cleanup on asyncio may await something else between its steps.
+That is enough to enter or leave a `run.timeout`, and for new branches to begin their steps."""
+
+_REMEDY: Final = "its cleanup was interrupted; do the rest of that block's work by hand"
+
+
+@dataclass(eq=False)
+class _Deadline:
+    """The block of a `run.timeout`."""
+
+    is_cleanup: bool
+    has_expired: bool = False
+    has_ended_wait: bool = False
+
+
+_deadlines: Final[ContextVar[tuple[_Deadline, ...]]] = ContextVar("around", default=())
+
+
+class _StepShield(Shield):
+    """The shield of one step or wait.
+
+    Attributes:
+        is_waiting: Whether a cancellation waits for the step.
+        is_interrupted: Whether a cancellation takes effect.
+        expired: A deadline around the step that has expired.
+    """
+
+    def __init__(
+        self, name: str, verb: str, branch: Branch, on_hurry: Callable[[Any], None]
+    ) -> None:
+        super().__init__(on_hurry)
+        self.name, self.verb, self.branch = name, verb, branch
+        self.deadlines, self.ended = _deadlines.get(), trio.Event()
+        self.is_waiting = self.is_interrupted = False
+        self.expired: _Deadline | None = None
+
+    @property
+    def is_endless(self) -> bool:
+        """Whether this is a `run.until` that no deadline of the cleanup limits."""
+        is_limited = any(deadline.is_cleanup for deadline in self.deadlines)
+        return self.verb == "endless" and not is_limited
+
+    def interrupt(self) -> None:
+        """Cancel the step."""
+        self.is_interrupted = True
+        self.cancel()
+
+
+class CleanupShields:
+    """The shields of one run.
+
+    Attributes:
+        is_used: Whether a cancellation has waited in this run.
+    """
+
+    is_used = False
+
+    def __init__(self, runner: StepRunner) -> None:
+        self._commits, self._record = runner.commits, runner.record
+        self._loop, self._waits, self._replay = runner.loop, runner.waits, runner.replay
+        self._branches, self._waited = runner.branches, runner.sequencer.waited
+        self._shields: dict[str, _StepShield] = {}
+
+    def run(
+        self, name: str, verb: str, work: Callable[[], Awaitable[Any]]
+    ) -> Awaitable[Any]:
+        """Carry out a step or wait. `verb` is `endless` for a `run.until` without `timeout=`."""
+        if (branch := self._branches.cleanups.get(name)) is None:
+            return work()
+        record, notes = self._record, self._record.notes_of(name)
+        was_interrupted = notes.cancelled is not None or notes.outlasts
+        # `AskedPolicy` reads the exception that is being handled, which a shield would hide.
+        is_asked = record.status.asked and record.is_running and not record.undoes
+        if (
+            (was_interrupted and not notes.waited)
+            or is_asked
+            or self._waits.has_timer()
+        ):
+            return work()
+        return self._run_shielded(_StepShield(name, verb, branch, self._hurry), work)
+
+    async def _run_shielded(
+        self, shield: _StepShield, work: Callable[[], Awaitable[Any]]
+    ) -> Any:
+        branch, loop = shield.branch, self._loop
+        task, values, errors = loop.current_task(), [], []
+
+        async def finish() -> None:
+            if is_cancelled:
+                shield.hurry()
+            if shield.is_interrupted:
+                return
+            with loop.acting_as(task):
+                try:
+                    values.append(await work())
+                except Exception as error:  # noqa: BLE001 - it is raised outside the shield
+                    errors.append(error)
+
+        is_cancelled = branch.pause_cancel()
+        if branch.is_in_block and not blocks.handles_cancel():
+            shield.expired = next((d for d in shield.deadlines if d.has_expired), None)
+            # The end of a scope spares a branch in such a block, but only up to this point.
+            is_cancelled |= shield.is_endless and self._has_ended()
+        self._shields[shield.name] = shield
+        branch.may_be_spared = not shield.is_endless
+        try:
+            await loop.run_shielded(finish, shield)
+        except BaseException:
+            if shield.is_interrupted or not (values or errors):
+                raise
+        finally:
+            branch.may_be_spared = True
+            shield.ended.set()
+            del self._shields[shield.name]
+            self._waited.pop(shield.name, None)
+        if shield.is_interrupted or not (values or errors):
+            error_of_branch = branch.postponed and branch.postponed.error()
+            raise error_of_branch or loop.cancellation(self._commits.run.no_turn)
+        self._repeat_cancel(branch)
+        if errors:
+            raise errors.pop()
+        return values.pop()
+
+    def _has_ended(self) -> bool:
+        return current_scope(self._commits.run).has_ended
+
+    def _repeat_cancel(self, branch: Branch) -> None:
+        """Let a postponed cancellation take effect, unless a further step of the cleanup follows."""
+        task, passes = self._loop.current_task(), count()
+
+        def is_due() -> bool:
+            if branch.step or not blocks.waits_in_cleanup(task, or_except=True):
+                return True
+            if next(passes) < GRACE:
+                return False
+            if not (branch.racers or self._replay.unreached):
+                self._report(None)
+            return True
+
+        if branch.postponed is not None:
+            branch.postponed.repeat(is_due)
+
+    def _hurry(self, shield: _StepShield) -> None:
+        """Decide whether a cancellation waits for a step."""
+        commits, name = self._commits, shield.name
+        is_over = not commits.is_alive or commits.is_stopped
+        if is_over or not commits.runtime.nursery:
+            shield.interrupt()
+        elif shield.expired is not None:
+            if not shield.expired.is_cleanup:
+                self._report(name)
+            shield.interrupt()
+        elif not shield.branch.is_cancelled_from_outside:
+            shield.interrupt()
+        elif shield.is_endless or (
+            shield.branch.racers and shield.verb not in blocks.ACTING
+        ):
+            self._report(name)
+            self._note(shield, has_waited=False)
+            shield.interrupt()
+        else:
+            shield.is_waiting = self.is_used = True
+            shield.branch.postponed = shield.branch.postponed or self._loop.postpone()
+            self._note(shield, has_waited=True)
+            commits.runtime.spawn(_interrupt_at_shutdown, shield)
+
+    def _note(self, shield: _StepShield, *, has_waited: bool) -> None:
+        """Store the note `waited`. A wait or child without a row is about to store one."""
+        name, record = shield.name, self._record
+
+        def store(turn: Turn) -> None:
+            row: Step | None = record.step(name)
+            if row is None and shield.verb == "step" and not shield.ended.is_set():
+                row = self._waits.current(name, "step")
+            if row is not None:
+                self._commits.save(name, row.noted(waited=has_waited), turn)
+
+        if name not in record.steps and record.notes_of(name).waited != has_waited:
+            self._waited[name] = has_waited
+            self._commits.queue(store)
+
+    def _report(self, name: str | None) -> None:
+        """Log that a cleanup is interrupted, unless an earlier run has got past that."""
+        commits, record = self._commits, self._record
+        is_new = name is None or record.notes_of(name).cancelled is None
+        if is_new and commits.is_alive and not commits.is_probe:
+            entity = commits.activation.name
+            log_all([leftover("undo_skipped", entity, record, name, _REMEDY)])
+
+    @asynccontextmanager
+    async def timeout(
+        self, name: str, timer: Callable[[], Awaitable[None]], *, is_cleanup: bool
+    ) -> AsyncIterator[None]:
+        """Run the block of a `run.timeout`, whose deadline passes the shields inside.
+
+        If the block is part of a cleanup, that cleanup may catch the deadline's error and go on.
+        The error is no bug if it ends the wait of a cancellation, since the branch has to end.
+        """
+        deadline, branch = _Deadline(is_cleanup), self._branches.current()
+        _deadlines.set((*(outer := _deadlines.get()), deadline))
+        expire = partial(self._expire, deadline, timer)
+        try:
+            async with self._loop.cancel_after(expire, is_shielded=is_cleanup):
+                yield
+        except BaseException as error:
+            is_own = isinstance(error, TimeoutError) or not any(
+                isinstance(one, Exception) for one in leaves(error)
+            )
+            if not (is_own and deadline.has_ended_wait and self._commits.is_alive):
+                raise
+        finally:
+            _deadlines.set(outer)
+            if deadline.has_expired:
+                branch.cancels = 0
+            deadline.is_cleanup = deadline.has_expired = False
+        if deadline.has_ended_wait:
+            self._repeat_cancel(branch)
+            raise DeadlinePassed(f"the block {name!r} has passed its deadline")
+
+    async def _expire(
+        self, deadline: _Deadline, timer: Callable[[], Awaitable[None]]
+    ) -> None:
+        try:
+            await timer()
+        except DeadlinePassed:
+            self._pass_shields(deadline)
+            raise
+        self._pass_shields(deadline)
+
+    def _pass_shields(self, deadline: _Deadline) -> None:
+        deadline.has_expired = True
+        for shield in self._shields.values():
+            if deadline in shield.deadlines and not shield.is_interrupted:
+                shield.expired = deadline
+                if shield.is_waiting:
+                    deadline.has_ended_wait = deadline.is_cleanup
+                    self._report(shield.name)
+                    shield.interrupt()
+
+    def refuse(self) -> None:
+        """Let no cancellation wait any longer, since the run is over."""
+        for shield in self._shields.values():
+            if shield.is_waiting:
+                shield.interrupt()
+
+
+async def _interrupt_at_shutdown(shield: _StepShield) -> None:
+    try:
+        await shield.ended.wait()
+    finally:
+        if not shield.ended.is_set():
+            shield.interrupt()
+
+
+def end_waits(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Give up the steps for which a cancellation waits, in the turn of an operator's cancel."""
+    steps = record.open_steps.items() if record.is_running else ()
+    names = [n for n, row in steps if row.notes.waited and row.notes.cancelled is None]
+    entity = tasks.activation.name
+    log_after(
+        turn, [leftover("undo_skipped", entity, record, n, _REMEDY) for n in names]
+    )
+    tasks.steps.note(record, names, turn, Notes(waited=False, cancelled=0))

@@ -1,0 +1,313 @@
+"""A branch cleans up when a sibling fails, when it loses a race, and when it is left behind."""
+
+import asyncio  # noqa: TID251
+from contextlib import suppress
+from functools import partial
+
+import pytest
+import trio
+
+from clusterkit import Rejected
+from tests.durable.tasks.rentals import Rental, beside
+from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
+from tests.promises import Promise
+
+GROUPS = ["trio", "group", "each on trio", "each", "body on trio", "body"]
+RACES = ["race on trio", "race"]
+LEFT = ["gather", "left"]
+
+cleans_up = Promise("branch-cleans-up")
+
+
+def loop_of(form):
+    return "trio" if "trio" in form else "asyncio"
+
+
+def group_of(loop):
+    return "trio" if loop == "trio" else "group"
+
+
+async def race(form, loser, winner):
+    if form == "race on trio":
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(loser)
+            await winner()
+            nursery.cancel_scope.cancel()
+        return
+    branch = asyncio.create_task(loser())
+    await winner()
+    if form == "race":
+        branch.cancel()
+        await asyncio.wait([branch])
+
+
+def cancelled_in(form, scene):
+    """Return a script in which the branch `scene` is cancelled after 15 seconds."""
+
+    async def script(film, run):
+        async def fail():
+            await run.sleep("render", 15)
+            raise Rejected
+
+        good = partial(scene, film, run)
+        try:
+            if form in (*RACES, "left"):
+                await race(form, good, partial(run.sleep, "render", 15))
+            elif form.startswith("each"):
+                await run.each("scenes", [0, 1], lambda n: [good, fail][n]())
+            elif form == "body":
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(fail())
+                    await good()
+            elif form == "body on trio":
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(fail)
+                    await good()
+            else:
+                await beside(form, lambda work: work(), [good, fail])
+        except* Rejected:
+            pass
+        if form not in LEFT:
+            await film.do(run, "report")
+            await run.sleep("end", 20)
+
+    return script
+
+
+def rental_of(sim, form, scene, **options):
+    return Rental(sim, cancelled_in(form, scene), loop_of(form), **options)
+
+
+def ending(form):
+    return ["hook done"] if form in LEFT else ["report", "hook done"]
+
+
+def skipped(caplog):
+    return [event.fields["step"] for event in events(caplog, "undo_skipped")]
+
+
+async def render(film, run):
+    try:
+        await film.do(run, "work")
+    finally:
+        await film.do(run, "save")
+        await run.sleep("cool", 30)
+        async with run.timeout("asking", DAY):
+            await run.update("note", lambda: None)
+        await run.until("idle", lambda: False, timeout=10)
+        await film.do(run, "remove")
+    await film.child(run, "bill")
+
+
+@cleans_up
+@pytest.mark.parametrize("form", GROUPS + RACES + LEFT)
+@pytest.mark.parametrize("place", ["work", "save"])
+@pytest.mark.parametrize("undo", [False, True])
+@once
+async def test_the_whole_block_runs(sim, form, place, undo, caplog):
+    rental = rental_of(sim, form, render, undo=undo)
+    rental.troubles[place] = 20
+    await rental.begin()
+    assert await rental.end() == ["work", "save", "remove", *ending(form)]
+    assert rental.calls.count("save") == 1
+    assert not skipped(caplog)
+
+
+@cleans_up
+@pytest.mark.parametrize("form", ["trio", "group", "each", "body", "gather"])
+@pytest.mark.parametrize("seconds", [5.001, 7, 25, 55])
+@once
+async def test_the_block_outlasts_its_host(sim, form, seconds):
+    rental = rental_of(sim, form, render)
+    rental.troubles["save"] = 20
+    await rental.begin()
+    await trio.sleep(seconds)
+    await rental.replace_host("crash")
+    assert await rental.end() == ["work", "save", "remove", *ending(form)]
+
+
+@cleans_up
+@pytest.mark.parametrize("form", ["trio", "group", "each on trio", "gather"])
+@once
+async def test_only_the_first_handler_of_a_cancellation_cleans_up(sim, form):
+    async def scene(film, run):
+        for name in "ab" if form in LEFT or "trio" in form else "a":
+            try:
+                await run.sleep(f"rest {name}", DAY)
+            except BaseException:
+                await film.do(run, f"remove {name}")
+                await film.do(run, f"confirm {name}")
+
+    rental = rental_of(sim, form, scene)
+    await rental.begin()
+    assert await rental.end() == ["remove a", "confirm a", *ending(form)]
+
+
+@pytest.mark.parametrize("form", ["trio", "group", "gather"])
+@pytest.mark.parametrize("place", ["work", "save", "remove a"])
+@once
+async def test_the_branches_of_the_block_finish_their_steps(sim, form, place):
+    async def scene(film, run):
+        try:
+            await film.do(run, "work")
+        finally:
+            await film.do(run, "save")
+            await beside(form, lambda name: film.do(run, f"remove {name}"), "ab")
+
+    rental = rental_of(sim, form, scene)
+    rental.troubles = {"remove b": 30, place: 20}
+    await rental.begin()
+    await trio.sleep(15)
+    assert sorted(rental.seen) == ["remove a", "remove b", "save", "work"]
+    assert (await rental.end())[4:] == ending(form)
+
+
+@cleans_up
+@pytest.mark.parametrize("form", ["trio", "group", "each", "body", "race on trio"])
+@pytest.mark.parametrize("block", ["around", "inside", "inside, uncaught"])
+@once
+async def test_a_deadline_ends_the_wait(sim, form, block, caplog):
+    async def around(film, run):
+        with suppress(TimeoutError):
+            async with run.timeout("all", 40):
+                await render(film, run)
+
+    async def inside(film, run):
+        try:
+            await film.do(run, "work")
+        finally:
+            with suppress(TimeoutError if block == "inside" else ()):
+                async with run.timeout("saving", 40):
+                    await film.do(run, "save")
+            await film.do(run, "remove")
+        await film.do(run, "bill")
+
+    rental = rental_of(sim, form, around if block == "around" else inside)
+    rental.troubles["save"] = OSError()
+    await rental.begin()
+    await trio.sleep(29)
+    assert rental.seen == ["work", "save"]
+    rest = ["remove"] * (block == "inside") + ending(form)
+    if block == "inside, uncaught" and form != "each":  # that raises only one error
+        rest = ["hook failed"]
+    assert (await rental.end())[2:] == rest
+    assert [name.split("/")[-1] for name in skipped(caplog)] == ["save"]
+
+
+@on_both_loops
+@once
+async def test_a_deadline_around_the_group_ends_the_wait(sim, loop, caplog):
+    async def script(film, run):
+        with suppress(TimeoutError):
+            async with run.timeout("all", 40):
+                await cancelled_in(group_of(loop), render)(film, run)
+        await run.sleep("rest", 20)
+
+    rental = Rental(sim, script, loop)
+    rental.troubles["save"] = DAY
+    await rental.begin()
+    assert await rental.end() == ["work", "save", "hook done"]
+    assert skipped(caplog) == ["save"]
+
+
+@cleans_up
+@on_both_loops
+@pytest.mark.parametrize("step", ["save", "cool"])
+@pytest.mark.parametrize("undo", [False, True])
+@once
+async def test_an_operator_ends_the_wait(sim, loop, step, undo, caplog):
+    async def script(film, run):
+        try:
+            await cancelled_in(group_of(loop), render)(film, run)
+        finally:
+            await film.do(run, "outer")
+
+    rental = Rental(sim, script, loop, undo=undo)
+    rental.troubles[step] = DAY
+    await rental.begin()
+    await trio.sleep(15)
+    assert await rental.cancel_as_operator()
+    assert await rental.end() == ["work", "save", "outer", "hook cancelled"]
+    assert skipped(caplog) == [step]
+
+
+@on_both_loops
+@once
+async def test_a_handlers_cancel_lets_the_block_go_on(sim, loop, caplog):
+    rental = rental_of(sim, group_of(loop), render)
+    await rental.begin()
+    await trio.sleep(15)
+    await rental.cancel()
+    assert await rental.end() == ["work", "save", "remove", "hook cancelled"]
+    assert not skipped(caplog)
+
+
+@pytest.mark.parametrize("form", ["trio", "group", "race", "gather"])
+@pytest.mark.parametrize("save", [0, 20], ids=["under way", "later"])
+@once
+async def test_a_wait_without_a_deadline_is_interrupted(sim, form, save, caplog):
+    async def scene(film, run):
+        try:
+            await film.do(run, "work")
+        finally:
+            await film.do(run, "save")
+            await run.until("the sibling is done", lambda: False)
+            await film.do(run, "remove")
+
+    rental = rental_of(sim, form, scene)
+    rental.troubles["save"] = save
+    await rental.begin()
+    assert await rental.end() == ["work", "save", *ending(form)]
+    assert skipped(caplog) == ["the sibling is done"]
+
+
+@pytest.mark.parametrize("form", RACES)
+@pytest.mark.parametrize("loser", ["step", "sleep"])
+@once
+async def test_a_race_inside_the_block_cancels_its_loser(sim, form, loser, caplog):
+    async def script(film, run):
+        lose = partial(film.do, run, "save")
+        if loser == "sleep":
+            lose = partial(run.sleep, "give up", DAY)
+
+        async def win(nursery):
+            await run.sleep("second", 15)
+            nursery.cancel_scope.cancel()
+
+        try:
+            await film.do(run, "work")
+        finally:
+            await race(form, lose, partial(run.sleep, "first", 15))
+            if form == "race on trio":
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(win, nursery)
+                    await film.do(run, "hang")
+            await film.do(run, "remove")
+
+    rental = Rental(sim, script, loop_of(form))
+    rental.troubles = {"save": DAY, "hang": DAY}
+    await rental.begin()
+    assert (await rental.end())[-2:] == ["remove", "hook done"]
+    assert not skipped(caplog)
+
+
+@once
+async def test_a_branch_that_is_left_behind_is_cancelled_wherever_it_waits(sim):
+    async def script(film, run):
+        async def survivor():
+            await cancelled_in("group", lambda *_: asyncio.sleep(0))(film, run)
+            await run.sleep("rest", DAY)
+
+        async def between_steps():
+            try:
+                await film.do(run, "rent")
+                await asyncio.Event().wait()
+            finally:
+                await film.do(run, "remove")
+
+        branches.extend(map(asyncio.create_task, [survivor(), between_steps()]))
+        await run.sleep("wait", 50)
+
+    branches, rental = [], Rental(sim, script)
+    await rental.begin()
+    assert await rental.end() == ["rent", "report", "remove", "hook done"]
