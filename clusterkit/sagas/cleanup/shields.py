@@ -144,13 +144,7 @@ class CleanupShields:
                 except Exception as error:  # noqa: BLE001 - it is raised outside the shield
                     errors.append(error)
 
-        is_cancelled = branch.pause_cancel()
-        if branch.is_in_block and not blocks.handles_cancel():
-            shield.expired = next((d for d in shield.deadlines if d.has_expired), None)
-            # The end of a scope spares a branch in such a block, but only up to this point.
-            is_cancelled |= shield.is_endless and self._has_ended()
-        self._shields[shield.name] = shield
-        branch.may_be_spared = not shield.is_endless
+        is_cancelled = self._add(shield)
         try:
             await loop.run_shielded(finish, shield)
         except BaseException:
@@ -169,8 +163,17 @@ class CleanupShields:
             raise errors.pop()
         return values.pop()
 
-    def _has_ended(self) -> bool:
-        return current_scope(self._commits.run).has_ended
+    def _add(self, shield: _StepShield) -> bool:
+        """Record a step that begins; return whether its branch has been cancelled already."""
+        branch, self._shields[shield.name] = shield.branch, shield
+        is_cancelled = branch.pause_cancel()
+        branch.may_be_spared = not shield.is_endless
+        if branch.is_in_block and not blocks.handles_cancel():
+            shield.expired = next((d for d in shield.deadlines if d.has_expired), None)
+            # The end of a scope has spared the branch, but only up to this point.
+            has_ended = current_scope(self._commits.run).has_ended
+            is_cancelled |= shield.is_endless and has_ended
+        return is_cancelled
 
     def _repeat_cancel(self, branch: Branch) -> None:
         """Let a postponed cancellation take effect, unless a further step of the cleanup follows."""

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import trio
 
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.sagas.cleanup.blocks import has_cut_cleanup, is_cleaning_up
+from clusterkit.sagas.cleanup import blocks
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -62,8 +62,8 @@ class StepCommits:
             continue. A shielded try that has begun may still finish, and store its outcome.
         replays_cancel: Whether the run replays a cancelled saga; see `cleanup/`.
         is_probe: Whether that replay stores nothing.
-        has_cut_cleanup: Whether the saga's cancel may have interrupted code under `finally`; None if
-            no cancel has interrupted the run.
+        has_cut_cleanup: Whether the saga's cancel may have interrupted its cleanup; None if no
+            cancel has interrupted the run.
     """
 
     replays_cancel = is_probe = False
@@ -119,13 +119,16 @@ class StepCommits:
     def note_interruption(
         self, error: BaseException | None = None, *, has_branches: bool = False
     ) -> None:
-        """Record whether a cancel has interrupted the caller, or an error's code, under `finally`.
+        """Record whether a cancel has interrupted the caller, or an error's code, in a cleanup.
 
         If branches outlive the method (`has_branches`), they may still come to such a block.
         """
         if self.is_saga and not self.record.is_wanted and not self.has_cut_cleanup:
             self.has_cut_cleanup = has_branches or (
-                has_cut_cleanup(error) if error else is_cleaning_up(or_except=True)
+                blocks.has_cut_cleanup(error)
+                if error
+                else blocks.is_cleaning_up(or_except=True)
+                or blocks.is_branch_of_cleanup()
             )
 
     def begin_turn(self, settled: Latch, *, outlasts_stop: bool = False) -> Turn | None:
