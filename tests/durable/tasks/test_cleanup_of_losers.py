@@ -311,3 +311,30 @@ async def test_a_branch_that_is_left_behind_is_cancelled_wherever_it_waits(sim):
     branches, rental = [], Rental(sim, script)
     await rental.begin()
     assert await rental.end() == ["rent", "report", "remove", "hook done"]
+
+
+@on_both_loops
+@once
+async def test_a_sure_bug_of_a_sibling_begins_no_cleanup(sim, loop):
+    async def script(film, run):
+        async def scene(name):
+            if name == "b":
+                await run.sleep("b", 1)
+                if is_broken:
+                    raise NameError
+                return
+            try:
+                await run.sleep("rest", 100)
+                await film.do(run, "work")
+            finally:
+                await film.do(run, "remove")
+
+        await beside(group_of(loop), scene, "ab")
+
+    rental, is_broken = Rental(sim, script, loop), True
+    await rental.begin()
+    assert rental.seen == []
+    is_broken = False
+    await rental.replace_host()
+    await trio.sleep(3600)
+    assert rental.seen == ["work", "remove", "hook done"]
