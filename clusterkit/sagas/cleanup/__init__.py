@@ -1,7 +1,7 @@
-"""The *cleanup* of a cancelled saga: the steps under its `finally` blocks.
+"""The *cleanup* of a saga: its code under `finally`, in an `__aexit__`, or handling its cancel.
 
-**After a cancel, a new step begins only under `finally` or in the exit of an `async with`;
-anywhere else the saga gets the cancellation.**
+**After a saga's cancel, or the end of its method, only cleanup begins steps; anywhere else the
+saga gets the cancellation.**
 
     cancel ─► the run is ─► probe ─► the cleanup ─► the runs that ─► undos ─► hook
               interrupted     │      is stored      clean up           ▲
@@ -9,7 +9,7 @@ anywhere else the saga gets the cancellation.**
 
 1. A cancel interrupts the saga's run, whatever blocks that run is in. The run begins no step.
 2. A *probe* is a replay that stores nothing and calls no step's function. It only finds out
-   whether the cancellation leads to a step under `finally`. There is no probe if the interrupted
+   whether the cancellation leads to a step of a cleanup. There is no probe if the interrupted
    run has shown that it does not, or if the saga was stuck. A probe that fails finds nothing, so
    a saga that cannot be replayed still ends.
 3. If the probe finds such a step, a commit stores the open row `CLEANUP`. The saga is then stored
@@ -17,8 +17,9 @@ anywhere else the saga gets the cancellation.**
    stuck, and an operator's second cancel reaches it. A release that does not know the row goes
    straight to the undos, if there are any, and to the hook.
 4. Each further run replays the method, and cancels it at the same steps as the probe did. The steps
-   under `finally` are ordinary steps. When the method has ended, a commit finishes the row.
+   of the cleanup are ordinary steps. When the method has ended, a commit finishes the row.
 
 `phases.py` decides which run is next, `runner.py` follows the method in a probe or a cleanup, and
-`blocks.py` tells which code is under `finally`.
+`blocks.py` tells which code cleans up. If only a branch is cancelled, nothing is replayed:
+`shields.py` lets its cleanup finish in the same run.
 """

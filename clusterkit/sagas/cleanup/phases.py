@@ -116,7 +116,7 @@ def is_followed(run: Run, record: TaskRecord) -> bool:
 
 
 def rule_out(runner: StepRunner) -> None:
-    """Leave out the probe after a cancel that has met no `finally`, unless the run was behind."""
+    """Leave out the probe after a cancel that has met no cleanup, unless the run was behind."""
     record = runner.record
     if not (record.committed and record.committed.has_cancel):  # it may be rolled back
         return
@@ -168,7 +168,7 @@ def skip(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
         return False
     runner = runner_of(record.run)
     name = next(iter(failing or (runner.tries.open if runner else ())), None)
-    remedy = "the rest of its steps under `finally` will not run; do their work by hand"
+    remedy = "the rest of its cleanup will not run; do that work by hand"
     log_after(
         turn, [leftover("undo_skipped", tasks.activation.name, record, name, remedy)]
     )

@@ -12,7 +12,7 @@
    (`requests`). A failure or a result is stored in the row `END` (`forward`). Both take
    effect only when the marked steps have finished. A cancel also waits through the plain
    steps that follow those (`tails`). After the end, no step or wait begins, and the method
-   never starts again, except for a cancelled saga's steps under `finally` (`cleanup/`).
+   never starts again, except for the cleanup of a cancelled saga (`cleanup/`).
 3. A try of a step with an undo is shielded from cancellation (`guard`). The run is
    interrupted once the last such try and its threads have ended. A try gets up to its
    `timeout`, or else `LAST_TRY` more seconds. The threads then get up to `WARN_AFTER` seconds.

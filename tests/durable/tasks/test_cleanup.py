@@ -247,6 +247,42 @@ async def test_a_working_branch_runs_the_steps_of_its_handler(sim, form):
 @Promise("cancel-stops-task")
 @on_both_loops
 @once
+async def test_only_the_first_handler_that_swallows_the_cancel_runs_steps(sim, loop):
+    async def script(film, run):
+        for number in range(9):
+            try:
+                await film.do(run, f"mail {number}")
+            except BaseException:
+                await film.do(run, f"text {number}")
+
+    rental = Rental(sim, script, loop)
+    rental.troubles["mail 1"] = DAY
+    await rental.begin()
+    await rental.cancel()
+    assert await rental.end() == ["mail 0", "mail 1", "text 1", "hook cancelled"]
+
+
+@Promise("cancel-stops-task")
+@on_both_loops
+@once
+async def test_the_handler_of_a_deadline_is_no_cleanup(sim, loop):
+    async def script(film, run):
+        try:
+            async with run.timeout("approval", 5):
+                await run.sleep("wait", DAY)
+        except TimeoutError:
+            await run.sleep("manager", 60)
+            await film.do(run, "pay")
+
+    rental = Rental(sim, script, loop)
+    await rental.begin()
+    await rental.cancel()
+    assert await rental.end() == ["hook cancelled"]
+
+
+@Promise("cancel-stops-task")
+@on_both_loops
+@once
 async def test_a_group_after_a_swallowed_cancel_begins_no_step(sim, loop):
     async def script(film, run):
         try:

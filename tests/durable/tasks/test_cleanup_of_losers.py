@@ -336,5 +336,33 @@ async def test_a_sure_bug_of_a_sibling_begins_no_cleanup(sim, loop):
     assert rental.seen == []
     is_broken = False
     await rental.replace_host()
-    await trio.sleep(3600)
+    await trio.sleep(900)
     assert rental.seen == ["work", "remove", "hook done"]
+
+
+@once
+async def test_a_failure_under_gather_lets_a_try_finish_but_begins_no_other(sim):
+    async def script(film, run):
+        places = asyncio.Semaphore(2)
+
+        async def queued(number):
+            async with places:
+                await run.sleep(f"wait {number}", 5)
+                await film.do(run, "work")
+
+        async def book():
+            await run.step("book", slowly)
+
+        async def slowly():
+            await asyncio.sleep(20)
+            rental.calls.append("booked")
+
+        async def fail():
+            await run.sleep("check", 2)
+            raise Rejected
+
+        await asyncio.gather(fail(), book(), *map(queued, range(9)))
+
+    rental = Rental(sim, script)
+    await rental.begin()
+    assert (await rental.end(), rental.calls) == (["hook failed"], ["booked"])
