@@ -74,7 +74,7 @@ async def finish(url, expected):
 
 async def run_in(release, function, *args):
     paths = [str(release), str(Path(__file__).parents[3])]
-    code = f"import sys, trio; sys.path[:0] = {paths}; import {__name__} as test"
+    code = f"import sys, trio; sys.path[:0] = {paths}; import {function.__module__} as test"
     code += f"; trio.run(test.{function.__name__}, *{args!r})"
     await trio.run_process([sys.executable, "-c", code], stdin=subprocess.DEVNULL)
 

@@ -1,5 +1,6 @@
 """Work that is due together begins in batches, and the order within each saga holds."""
 
+import asyncio  # noqa: TID251
 from datetime import UTC, datetime
 from functools import partial
 
@@ -11,6 +12,8 @@ from clusterkit.durable.posts import sending
 from clusterkit.entities.admission import admission, pace, wake_ups
 from clusterkit.sagas import durable_tasks
 from clusterkit.sagas.children import child_step
+from clusterkit.sagas.concurrency import pacing
+from clusterkit.sagas.steps import quota
 from tests.durable.tasks.families import Family
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
 from tests.promises import Promise
@@ -230,3 +233,49 @@ async def test_a_skip_waits_for_the_last_batch(sim):
     await sim.skip(3600)
     assert len(times) == MANY
     assert max(times) < MANY / BATCH * TICK + TICK
+
+
+@on_both_loops
+@once
+async def test_a_wide_task_group_begins_in_slices_and_keeps_its_winner(
+    sim, loop, monkeypatch
+):
+    async def script(_, run):
+        async def branch(n):
+            widths.append(len(run.steps.waits.open))
+            await run.sleep(f"wait {n}", 12 - n)
+            ends.append(n)
+
+        ends.clear()
+        await saga.together(*(partial(branch, n) for n in range(10)))
+        await run.sleep("night", 30)
+
+    monkeypatch.setattr(pacing, "SLICE", 3)
+    saga, ends, widths = Saga(script, loop, is_saga=True), [], []
+    await saga.start(sim)
+    assert (await saga.end(60)).outcome == "done"
+    assert max(widths) == 3
+    assert len(saga.attempts) > 1
+    assert ends == [*reversed(range(10))]
+
+
+@once
+async def test_a_paced_saga_keeps_its_order_and_can_catch_the_error_of_its_quota(
+    sim, monkeypatch
+):
+    async def script(order, run):
+        def add(n) -> None:
+            order.state.items.append(n)
+
+        steps = (run.update(f"add {n}", add, n) for n in range(30))
+        results = await asyncio.gather(*steps, return_exceptions=True)
+        errors[:] = filter(None, results)
+        await run.update("end", add, -1)
+
+    monkeypatch.setattr(pacing, "SLICE", 3)
+    monkeypatch.setattr(quota, "MAX_STEPS", 20)
+    saga, errors = Saga(script, "asyncio", is_saga=True), []
+    await saga.start(sim)
+    assert (await saga.end()).outcome == "done"
+    assert saga.row()[1]["items"] == [*range(20), -1]
+    assert ["use run.each" in str(error) for error in errors] == [True] * 10

@@ -115,4 +115,15 @@ class Parcel(DurableEntity[Facts], kind="parcel"):
     def plain(self, run: TaskRun) -> None: ...
 
 
+class Batch(aio.DurableEntity[Facts], kind="batch"):
+    @saga
+    async def charge_all(self, run: TaskRun, names: set[str]) -> None:
+        assert_type(await run.each("a", range(9), charge), None)
+        await run.each("b", (1, 2), lambda n: run.step("charge", charge, n), window=5)
+        await run.each("c", sorted(names), charge)  # type: ignore[arg-type]
+        await run.each("d", {1}, charge)  # type: ignore[arg-type]
+        await run.each("e", [1], Receipt)  # type: ignore[arg-type]
+        await run.each("f", [1], charge, 5)  # type: ignore[call-arg]
+
+
 saga(durable=True)  # type: ignore[call-overload]
