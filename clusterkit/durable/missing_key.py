@@ -21,8 +21,8 @@ from clusterkit.errors import (
     StoreError,
 )
 from clusterkit.store.state.statements import LoadSubquery
-from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
 from clusterkit.store.tasks.cursor_rows import EACH
+from clusterkit.store.tasks.loads import STEPS, TASK_RECORDS
 from clusterkit.store.tasks.record_rows import PARKED, task_name
 from clusterkit.store.tasks.step_rows import OPEN, Step, parse_id, parse_step
 from clusterkit.values.rows.row import parse_row

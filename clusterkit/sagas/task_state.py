@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from clusterkit.errors import DecodeError
 from clusterkit.sagas.lifecycle import ASK, HURRY, RUNNING
 from clusterkit.store.tasks import step_rows as rows
-from clusterkit.store.tasks.cursor_rows import Cursor, cursor_of
+from clusterkit.store.tasks.cursor_rows import ItemCounts, cursor_of
 from clusterkit.store.tasks.record_rows import (
     PARKED,
 )
@@ -57,7 +57,7 @@ class SeenStep(NamedTuple):
     child_state: str | None = None
 
     @property
-    def cursor(self) -> Cursor | None:
+    def cursor(self) -> ItemCounts | None:
         """How far it has come, if it is a call of `run.each`."""
         return cursor_of(self.header) if self.header else None
 

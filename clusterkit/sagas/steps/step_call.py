@@ -12,7 +12,7 @@ from clusterkit.errors.refused_input import out_of_range
 from clusterkit.names import check_seconds
 
 if TYPE_CHECKING:
-    from clusterkit.actors.tasks.run import StepCall
+    from clusterkit.actors.tasks.step_backend import StepCall
 
 MAX_PRIORITY: Final = 3
 

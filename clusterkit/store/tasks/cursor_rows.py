@@ -27,7 +27,7 @@ INDEX: Final = re.compile("(?<=/)(0|[1-9][0-9]*)(?=/)")
 """Matches each part of a step's name that could be the index of an item."""
 
 
-class Cursor(NamedTuple):
+class ItemCounts(NamedTuple):
     """The progress of one call of `run.each`.
 
     Attributes:
@@ -53,10 +53,10 @@ class Item(NamedTuple):
         return f"{self.cursor}{self.number}/"
 
 
-def cursor_of(step: Step) -> Cursor | None:
+def cursor_of(step: Step) -> ItemCounts | None:
     """Return the progress in a step, or None if it is no cursor. The first line is enough."""
     counts = step.notes.items
-    return Cursor(*counts[:3]) if step.verb == EACH and counts else None
+    return ItemCounts(*counts[:3]) if step.verb == EACH and counts else None
 
 
 def unfinished_in(step: Step) -> list[int]:

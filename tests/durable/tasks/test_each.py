@@ -14,8 +14,8 @@ from clusterkit import Limit, Rejected, StepFailed
 from clusterkit.sagas.steps import each, quota
 from clusterkit.sagas.steps.simulated_restarts import SimulatedRestarts
 from clusterkit.store.tasks.cursor_rows import (
-    Cursor,
     Item,
+    ItemCounts,
     cursor_of,
     items_of,
     unfinished_in,
@@ -110,7 +110,7 @@ async def test_no_items_take_one_row(sim, items):
     await saga.start(sim)
     await trio.sleep(1)
     assert saga.steps().keys() == {"rows/", "night"}
-    assert cursor_of(saga.steps()["rows/"]) == Cursor(0, 0, 0)
+    assert cursor_of(saga.steps()["rows/"]) == ItemCounts(0, 0, 0)
     assert (await saga.end()).outcome == "done"
 
 
@@ -387,7 +387,7 @@ async def test_a_failure_cancels_the_window_in_each_replay(sim, loop):
     await saga.kill()
     await trio.sleep(30)
     cursor = saga.steps()["rows/"]
-    assert (cursor.status, cursor_of(cursor)) == (CANCELLED, Cursor(100, 6, 3))
+    assert (cursor.status, cursor_of(cursor)) == (CANCELLED, ItemCounts(100, 6, 3))
     await sim.skip(DAY)
     assert (await saga.end()).outcome == "done"
     assert sorted(saga.calls) == ["apologize", "work 0", "work 1", "work 2"]
@@ -580,7 +580,7 @@ async def test_items_have_a_quota_of_their_own(sim, monkeypatch):
     saga = batch(item, [3, 3, 3, 3, 13], window=3)
     await saga.start(sim)
     assert "have at most 12 steps" in await stuck_with(saga, 30)
-    assert cursor_of(saga.steps()["rows/"]) == Cursor(5, 5, 4)
+    assert cursor_of(saga.steps()["rows/"]) == ItemCounts(5, 5, 4)
 
 
 def entries_of(root):
