@@ -55,6 +55,20 @@ def encoded_entries(data: bytes) -> dict[Any, Any] | None:
     return entries if type(entries := encoded_parts(data)) is dict else None
 
 
+def encoded_items(data: bytes, first: int, count: int) -> bytes:
+    """Return the bytes of some consecutive items of a stored array; b"" for other data."""
+    unpacker, ends = msgpack.Unpacker(max_buffer_size=len(data)), []
+    unpacker.feed(data)
+    try:
+        unpacker.read_array_header()
+        for _ in range(first + count):
+            ends.append(unpacker.tell())
+            unpacker.skip()
+    except (ValueError, msgpack.UnpackException):
+        return b""
+    return data[ends[first] : unpacker.tell()]
+
+
 def first_item(data: bytes) -> Any:
     """Return the first item of a stored array, even a truncated one; None for other data."""
     unpacker = msgpack.Unpacker(max_buffer_size=0)

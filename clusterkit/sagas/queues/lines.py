@@ -181,8 +181,9 @@ async def _cancel_rows(turn: Turn, rows: list[Row]) -> None:
     keeps_outcomes = await turn.activation.durables.tables.may_write(OUTCOMES)
     _remove(turn, rows)
     for row in rows:
-        if keeps_outcomes and (run_key := run_key_in(row)):
-            keep_cancelled(turn, line_of(row)[0], run_key, row[0] % SPAN)
+        name, task_key = line_of(row)
+        if keeps_outcomes and not task_key:
+            keep_cancelled(turn, name, run_key_in(row), row[0] % SPAN)
 
 
 async def cancel_in(turn: Turn, name: str, key: str) -> None:

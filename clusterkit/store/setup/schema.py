@@ -248,8 +248,8 @@ HAS_FAILED: Final = "outcome = 'failed'"
 COPY: Final = 0
 NO_COPY: Final = f"id + 0 <> {COPY}"
 """A run that has a run key and no task key stores its outcome under the run key, and a
-copy as its task's latest result. `COPY` is the `id` of such a copy, and `NO_COPY` is the
-condition for all other outcomes."""
+copy as its task's latest result. `COPY` is the `id` of such a copy, and of a row that only keeps
+the digest of a run's arguments. `NO_COPY` is the condition for all other outcomes."""
 
 
 class Addition(NamedTuple):

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import NoSuchRun, Rejected, call
-from clusterkit.actors.tasks.run_keys import new_key
+from clusterkit.actors.tasks.run_keys import derived_key
 from clusterkit.durable.posts import post_poller
 from clusterkit.durable.posts.post import Content, run_key_of
 from clusterkit.errors import MailboxFull, TaskRunning
@@ -264,7 +264,7 @@ async def test_a_cancel_covers_the_post_of_its_own_turn(sim):
 
 def test_an_argument_is_not_taken_for_the_key_of_a_run():
     content = Content(
-        "pay", "member", "a", {}, [], {"after": (key := new_key(Random(0)))}
+        "pay", "member", "a", {}, [], {"after": (key := derived_key("a"))}
     )
     assert run_key_of(pack([*content[:-1]])) == ""
     assert run_key_of(pack([*content._replace(run=key)])) == key

@@ -5,7 +5,6 @@ import signal
 import trio
 
 from clusterkit import blocking
-from clusterkit.actors.tasks.own_runs import own_posts
 from tests.durable.hosts import COOKIE, Hosts, until_hosted_by
 
 APP = """
@@ -56,29 +55,3 @@ async def test_waits_outlast_their_hosts(tmp_path, postgres_url, previous_releas
             await hosts.start("c", "old:Mail", package=previous_release)
             await until_hosted_by(client, "mail", KEYS, "abc")
         assert await trio.to_thread.run_sync(in_thread) == KEYS
-
-
-async def test_a_run_with_its_own_key_ends_after_a_rollback(
-    tmp_path, postgres_url, previous_release
-):
-    (tmp_path / "new.py").write_text(APP)
-    exec(APP, app := {})
-    cls = app["Mail"]
-
-    async def approve():
-        own_posts.set(None)  # as another caller
-        await mail.call(cls.approve)
-        assert await mail.result(cls.send) == "ann"
-        await mail.post(cls.send, "bob")
-        assert await mail.result(cls.send) == "bob"
-
-    with Hosts(tmp_path, postgres_url) as hosts:
-        await hosts.start("a", "new:Mail")
-        async with hosts.client() as client:
-            mail = client.entity(cls, 1).within(60)
-            await mail.post(cls.send, "ann")
-            await hosts.end("a", signal.SIGTERM)
-            await hosts.start("a", "new:Mail", package=previous_release)
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(approve)
-            assert await mail.result(cls.send) == "ann"

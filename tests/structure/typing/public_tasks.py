@@ -1,5 +1,6 @@
 """`post` checks the arguments of a public task, and `result` knows its type."""
 
+from functools import partial
 from typing import assert_type
 
 from clusterkit import TaskRun, aio, blocking, saga, task
@@ -20,7 +21,10 @@ class Mail(aio.DurableEntity[None], kind="mail"):
         return []
 
     @saga
-    async def private(self, run: TaskRun) -> None: ...
+    async def private(self, run: TaskRun) -> None:
+        other = self.node.entity(Mail, 1)
+        wait = partial(other.result, key=await other.post(Mail.send, "ann"))
+        assert_type(await run.step("wait", wait, Mail.send), str)
 
 
 class Express(Mail, kind="express"):
@@ -37,6 +41,7 @@ async def awaited(client: aio.AioClient) -> None:
     await mail.post(Mail.send, "ann")
     await mail.idempotent(1).post(Mail.send, to="ann")
     assert_type(await mail.result(Mail.send), str)
+    assert_type(await mail.idempotent(1).result(Mail.send, latest=True), str)
     assert_type(await client.entity(Express, 1).result(Mail.count, key=1), list[int])
     await mail.post(Mail.send, 5)  # type: ignore[arg-type]
     await mail.post(Mail.private)  # type: ignore[arg-type]
@@ -48,4 +53,4 @@ async def awaited(client: aio.AioClient) -> None:
 
 def in_threads(client: blocking.BlockingClient) -> None:
     client.entity(Mail, 1).post(Mail.send, "ann")
-    assert_type(client.entity(Mail, 1).result(Mail.send), str)
+    assert_type(client.entity(Mail, 1).result(Mail.send, latest=True), str)
