@@ -110,7 +110,7 @@ class Tills(Release):
     async def result(self, run="", key="k"):
         """Return the result of a run, or the type of its failure."""
         try:
-            return await self.till(key).result(self.cls.pay, key=run)
+            return await self.till(key).result(self.cls.pay, key=run, latest=True)
         except StepFailed as error:
             return error.type
 

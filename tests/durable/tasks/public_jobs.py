@@ -83,5 +83,4 @@ async def job_on(sim, cls=Job, **options):
 
 
 async def run(ref, method, *args):
-    await ref.post(method, *args)
-    return await ref.result(method)
+    return await ref.result(method, key=await ref.post(method, *args))

@@ -78,7 +78,7 @@ async def test_a_cancelled_unknown_task_replaces_the_earlier_result(store_url):
         await cancel(node, "job/1")
     async with node_with(store_url, entities=[cls]) as node:
         with pytest.raises(StepFailed, match="Cancelled"):
-            await node.entity(cls, 1).result(cls.work)
+            await node.entity(cls, 1).result(cls.work, latest=True)
 
 
 async def failing_start(sim):

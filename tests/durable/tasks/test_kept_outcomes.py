@@ -100,7 +100,7 @@ async def check_both_edges(node, cls, seconds, skip):
     posted, queued = (node.entity(cls, key).within(30) for key in ("posted", "queued"))
     assert await posted.result(cls.send) == "sent"
     assert await queued.result(cls.forward, key=first) == 1
-    assert await queued.result(cls.forward) == 2
+    assert await queued.result(cls.forward, latest=True) == 2
 
     node = await skip(2 * MARGIN)
     assert await shown(node) == {}
@@ -172,7 +172,7 @@ async def test_a_later_failure_replaces_it_and_stays_for_30_days(sim, loop):
     assert await node.entity(cls, "posted").result(cls.send) == "sent"
     await node.entity(cls, "posted").post(cls.send, "")
     with pytest.raises(Rejected, match="no address"):
-        await node.entity(cls, "posted").result(cls.send)
+        await node.entity(cls, "posted").result(cls.send, latest=True)
     # The failure has a row under its run key, and a copy as the latest result.
     assert len(await left_by_sweep(await later(sim, 30 * DAY - MARGIN))) == 2
     assert await left_by_sweep(await later(sim, 2 * MARGIN)) == []

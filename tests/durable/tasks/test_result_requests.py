@@ -47,7 +47,7 @@ async def test_the_owner_holds_a_request_for_20_seconds_and_another_host_for_one
         longest = 20 if name == node.owner("k", kind="job").id else 1
         for hold, seconds in (0.5, 0.5), (50, longest):
             began, answer = sim.now, await request(host, "result_elsewhere", hold=hold)
-            assert answer == {"result": None, "is_secret": False}
+            assert answer == {"result": None, "is_secret": False, "is_mixed": False}
             assert sim.now - began == pytest.approx(seconds, abs=0.1)
 
 

@@ -57,4 +57,4 @@ async def test_a_retry_of_a_failed_task_is_told_how_to_start_it_again(sim):
     with pytest.raises(ClusterError, match="no step of mail/j is failing"):
         await typed(sim, "tasks retry --of mail/j")
     await typed(sim, caught.value.args[0].split("`")[1].replace("ARGUMENTS", "ann"))
-    assert await mail.result(Mail.send) == "ann"
+    assert await mail.result(Mail.send, latest=True) == "ann"

@@ -23,4 +23,4 @@ async def test_the_result_after_the_commit_is_that_of_its_post(store_url):
         for name, library in LIBRARIES.items():
             if library.engine == ("postgresql" if prefix else "sqlite"):
                 await run_sync(library.run, post(library, name))
-                assert await job.result(Job.work) == name
+                assert await job.result(Job.work, latest=True) == name

@@ -32,9 +32,8 @@ async def test_each_end_has_its_status_and_a_refusal_changes_no_result(tmp_path)
 
     @app.get("/")
     async def result(by: int | None = None, wait: int = 30) -> int:
-        if by is not None:
-            await division.post(Division.divide, by)
-        return await division.within(wait).result(Division.divide)
+        key = "" if by is None else await division.post(Division.divide, by)
+        return await division.within(wait).result(Division.divide, key=key)
 
     options = {**HERE, "store": str(tmp_path / "db"), "middleware": [Guard()]}
     async with (

@@ -32,8 +32,9 @@ async def results(node):
         await mail.within(0.01).result(Mail.send)
     await mail.idempotent("request").post(Mail.send, "ann")
     assert await mail.idempotent("request").result(Mail.send) == Slip("ann")
-    await mail.post(Mail.send, "bob")
-    assert await mail.result(Mail.send) == Slip("bob")
+    key = await mail.post(Mail.send, "bob")
+    assert await mail.result(Mail.send, key=key) == Slip("bob")
+    assert await mail.result(Mail.send, latest=True) == Slip("bob")
 
 
 class Outbox(DurableEntity[None], kind="outbox"):
@@ -84,7 +85,7 @@ async def undos(node):
     parcel = node.entity(Parcel, 1)
     await parcel.post(Parcel.send, "ann")
     assert await parcel.result(Parcel.send) == Slip("ann")
-    await parcel.post(Parcel.send, "nobody")
+    key = await parcel.post(Parcel.send, "nobody")
     with pytest.raises(Rejected, match="no such address"):
-        await parcel.result(Parcel.send)
+        await parcel.result(Parcel.send, key=key)
     assert await parcel.call(Parcel.undone) == [(Slip("nobody"), "nobody")]
