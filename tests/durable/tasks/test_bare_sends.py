@@ -89,6 +89,21 @@ async def test_equal_messages_of_steps_and_of_other_runs_all_arrive(sim):
 
 
 @once
+async def test_equal_messages_of_items_each_arrive_once(sim):
+    async def script(_, run, board):
+        async def item(_):
+            await board.call(Pinboard.pin, "knock")
+            await run.sleep("wait", 10)
+
+        await run.each("doors", range(5), item, window=2)
+
+    order, board = await begin(sim, script)
+    await order.end(60)
+    assert len(order.attempts) > 1
+    assert await board.call(Pinboard.texts) == ["knock"] * 5
+
+
+@once
 async def test_a_call_that_changes_nothing_reads_anew(sim):
     async def script(_, run, board):
         texts = await board.call(Pinboard.texts)

@@ -583,6 +583,28 @@ async def test_items_have_a_quota_of_their_own(sim, monkeypatch):
     assert cursor_of(saga.steps()["rows/"]) == ItemCounts(5, 5, 4)
 
 
+@pytest.mark.parametrize("after", [8, 40], ids=["running", "ended"])
+@once
+async def test_an_erasure_finds_the_children_of_finished_items(sim, after):
+    async def script(order, run):
+        async def page(numbers):
+            if not numbers:
+                await run.sleep("night", 30)
+            await run.each("rows", numbers, partial(saga.child, order, run))
+
+        await run.each("pages", [[1, 2], []], page, window=1)
+
+    saga, outcomes = (
+        Family(script),
+        "select key from ck_task_outcome where kind = 'job'",
+    )
+    await saga.start(sim)
+    await trio.sleep(after)
+    assert {*saga.store.execute(outcomes)} == {("1",), ("2",)}
+    await saga.node.erase(saga.cls, "k")
+    assert not saga.store.execute(outcomes)
+
+
 def entries_of(root):
     """Count the entries of the containers that the saga's own objects hold."""
     # Only a simulation has restarts, and keeps copies of arguments for them.
