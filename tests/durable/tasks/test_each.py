@@ -21,7 +21,7 @@ from clusterkit.store.tasks.cursor_rows import (
     unfinished_in,
 )
 from clusterkit.store.tasks.step_rows import CANCELLED, OPEN, STUCK
-from tests.durable.tasks.families import Family
+from tests.durable.tasks.families import Family, nap
 from tests.durable.tasks.saga_parts import act, refuse
 from tests.durable.tasks.sagas import DAY, Saga, on_both_loops, once
 from tests.durable.undo.trips import Trip
@@ -595,7 +595,7 @@ async def test_an_erasure_finds_the_children_of_finished_items(sim, after):
         await run.each("pages", [[1, 2], []], page, window=1)
 
     saga, outcomes = (
-        Family(script),
+        Family(script, nap),
         "select key from ck_task_outcome where kind = 'job'",
     )
     await saga.start(sim)
