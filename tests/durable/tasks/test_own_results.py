@@ -79,9 +79,12 @@ class Payroll(DurableEntity[int], kind="payroll"):
         other = self.node.entity(Payroll, "other")
         key = await other.post(Payroll.detailed, name)
         await run.sleep("later", 10)
-        slip = await run.step("wait", partial(other.result, key=key), Payroll.detailed)
+        slip = await run.step("wait", partial(other.result, Payroll.detailed, key=key))
+        again = await run.step(
+            "again", partial(other.result, key=key), Payroll.detailed
+        )
         await run.sleep("replay", 10)
-        return slip == Slip(name, (5, 6))
+        return slip == again == Slip(name, (5, 6))
 
     @call
     async def start(self, task: str, name: str) -> None:

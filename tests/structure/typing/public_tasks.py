@@ -23,8 +23,8 @@ class Mail(aio.DurableEntity[None], kind="mail"):
     @saga
     async def private(self, run: TaskRun) -> None:
         other = self.node.entity(Mail, 1)
-        wait = partial(other.result, key=await other.post(Mail.send, "ann"))
-        assert_type(await run.step("wait", wait, Mail.send), str)
+        wait = partial(other.result, Mail.send, key=await other.post(Mail.send, "ann"))
+        assert_type(await run.step("wait", wait), str)
 
 
 class Express(Mail, kind="express"):
