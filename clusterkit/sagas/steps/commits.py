@@ -125,10 +125,7 @@ class StepCommits:
         """
         if self.is_saga and not self.record.is_wanted and not self.has_cut_cleanup:
             self.has_cut_cleanup = has_branches or (
-                blocks.has_cut_cleanup(error)
-                if error
-                else blocks.is_cleaning_up(or_except=True)
-                or blocks.is_branch_of_cleanup()
+                blocks.has_cut_cleanup(error) if error else blocks.may_clean_up()
             )
 
     def begin_turn(self, settled: Latch, *, outlasts_stop: bool = False) -> Turn | None:

@@ -222,6 +222,49 @@ async def test_a_step_begins_in_the_handler_but_not_after_the_block(sim, loop, f
 
 
 @Promise("cancel-runs-finally")
+@on_both_loops
+@with_and_without_undos
+@once
+async def test_a_handler_may_name_the_cancellation_of_its_loop(sim, loop, undo):
+    async def script(film, run):
+        try:
+            async with run.timeout("all", DAY):
+                await film.do(run, "work", undo=film.refund if undo else None)
+        except trio.Cancelled if loop == "trio" else asyncio.CancelledError:
+            await film.do(run, "remove")
+            raise
+
+    rental = Rental(sim, script, loop, undo=undo)
+    rental.troubles["work"] = DAY
+    await rental.begin()
+    await rental.cancel()
+    assert (await rental.end())[:2] == ["work", "remove"]
+
+
+@Promise("cancel-runs-finally")
+@pytest.mark.parametrize("length", [1, DAY], ids=["method has ended", "method waits"])
+@once
+async def test_a_branch_that_nobody_awaits_cleans_up(sim, length):
+    async def script(film, run):
+        async def scene():
+            try:
+                await run.sleep("rest", DAY)
+            except asyncio.CancelledError:
+                await film.do(run, "save")
+                await beside("gather", lambda one: film.do(run, f"remove {one}"), "a")
+                raise
+
+        branches.append(asyncio.create_task(scene()))
+        await run.sleep("wait", length)
+
+    branches, rental = [], Rental(sim, script)
+    rental.troubles["save"] = 20
+    await rental.begin()
+    await rental.cancel()
+    assert await rental.end() == ["save", "remove a", "hook cancelled"]
+
+
+@Promise("cancel-runs-finally")
 @pytest.mark.parametrize("form", ["trio", "group", "gather"])
 @once
 async def test_a_working_branch_runs_the_steps_of_its_handler(sim, form):
