@@ -230,7 +230,7 @@ async def test_a_handler_may_name_the_cancellation_of_its_loop(sim, loop, undo):
         try:
             async with run.timeout("all", DAY):
                 await film.do(run, "work", undo=film.refund if undo else None)
-        except trio.Cancelled if loop == "trio" else asyncio.CancelledError:
+        except (trio.Cancelled, asyncio.CancelledError):
             await film.do(run, "remove")
             raise
 
