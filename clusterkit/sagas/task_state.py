@@ -20,7 +20,7 @@ from clusterkit.store.tasks.record_rows import (
 from clusterkit.text.tasks import FAILING_STATES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from clusterkit.store.engine import Row
 
@@ -60,6 +60,13 @@ class SeenStep(NamedTuple):
     def cursor(self) -> ItemCounts | None:
         """How far it has come, if it is a call of `run.each`."""
         return cursor_of(self.header) if self.header else None
+
+    @property
+    def place(self) -> str:
+        """Its name; for the step `STUCK`, the prefix of the item that has the bug, or ""."""
+        if self.name != rows.STUCK:
+            return self.name
+        return (self.header and self.header.notes.step) or ""
 
     @property
     def state(self) -> str:
@@ -151,7 +158,7 @@ def seen_steps(
         if header is not None and header.verb == "end":  # the saga's own outcome
             continue
         if header is not None and header.status == rows.CANCELLED:
-            if with_cancelled and name != rows.STUCK:
+            if (with_cancelled and name != rows.STUCK) or cursor_of(header):
                 steps.setdefault(name, SeenStep(name, is_open=False, header=header))
         elif is_open or name not in steps:
             steps[name] = SeenStep(name, is_open, header)
@@ -161,24 +168,24 @@ def seen_steps(
         # Ignore the try if the stored step shows that it has ended since the host's report.
         if header.is_open and header.tries <= failures:
             steps[name] = SeenStep(name, is_open=True, header=header, age=age)
-    return with_calls(steps.values())
+    return without_commits(_reopened(steps))
 
 
-def with_calls(steps: Iterable[SeenStep]) -> list[SeenStep]:
-    """Return the steps, with one for each call of `run.each`, under the name in the saga's code.
-
-    That step is the call's cursor. It replaces the update that marks the call's end. The cancelled
-    commits of a call, such as `pages/7/(end)`, are left out, since the saga's code has no such step.
-    """
-    named = {step.name: step for step in steps}
-    for step in [step for step in named.values() if step.cursor]:
-        del named[step.name]
-        named[step.name[:-1]] = step._replace(name=step.name[:-1])
-    return [s for s in named.values() if s.state != "cancelled" or not _is_commit(s)]
+def _reopened(steps: dict[str, SeenStep]) -> Iterator[SeenStep]:
+    """Yield the steps. A call of `run.each` that its item's bug has interrupted is still open."""
+    item = steps[rows.STUCK].place if rows.STUCK in steps else ""
+    for step in steps.values():
+        if step.header and step.cursor and item.startswith(step.name):
+            header = step.header._replace(status=rows.OPEN)
+            yield step._replace(is_open=True, header=header)
+        else:
+            yield step
 
 
-def _is_commit(step: SeenStep) -> bool:
-    return step.name.endswith(("/(begin)", "/(end)"))
+def without_commits(steps: Iterable[SeenStep]) -> list[SeenStep]:
+    """Leave out the cancelled commits of `run.each`, which are no steps of the saga's code."""
+    ends = "/(begin)", "/(end)"
+    return [s for s in steps if not (s.name.endswith(ends) and s.state == "cancelled")]
 
 
 def _is_awaited(step: rows.Step, *, undoes: bool) -> bool:

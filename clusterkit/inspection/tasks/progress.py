@@ -16,7 +16,6 @@ from clusterkit.inspection.tasks.views import item_counts, shown_step
 from clusterkit.sagas.task_state import seen_steps, state_of
 from clusterkit.store.tasks.cursor_rows import Item, items_of
 from clusterkit.store.tasks.record_rows import Parent
-from clusterkit.store.tasks.step_rows import STUCK
 from clusterkit.text.passwords import without_passwords
 from clusterkit.text.tasks import FAILING_STATES
 
@@ -68,14 +67,12 @@ def progress_of(steps: Sequence[SeenStep], *, is_whole: bool = True) -> dict[str
 
     Without `is_whole`, the steps of its items have not been read.
     """
-    if not (calls := {f"{step.name}/": step for step in open_calls(steps)}):
+    if not (calls := {step.name: step for step in open_calls(steps)}):
         return {}
     named: dict[Item, SeenStep] = {}
     failing: set[Item] = set()
     for step in sorted(steps, key=lambda step: (-step.failure, step.order)):
-        notes = step.header and step.header.notes
-        name = notes.step or "" if notes and step.name == STUCK else step.name
-        if step.failure and (items := items_of(name, calls)):
+        if step.failure and (items := items_of(step.place, calls)):
             named.setdefault(items[-1], step)
             failing.update(items)
     counts = Counter(item.cursor for item in failing)
@@ -84,7 +81,7 @@ def progress_of(steps: Sequence[SeenStep], *, is_whole: bool = True) -> dict[str
     )
     return {
         "each": [
-            {"name": without_passwords(calls[cursor].name)}
+            {"name": without_passwords(cursor[:-1])}
             | item_counts(calls[cursor])
             | {"failing": counts[cursor] if is_whole else None}
             for cursor in first[:MOST_NAMED]

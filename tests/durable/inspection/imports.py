@@ -5,6 +5,7 @@ from contextlib import suppress
 from clusterkit import DurableEntity, Rejected, RetryAfter, TaskRun, call, saga
 
 WEEK = 7 * 86_400
+BUGS = {"sure bug": NameError, "bug": KeyError}
 
 
 class Sheet(DurableEntity[None], kind="sheet"):
@@ -58,8 +59,8 @@ class Import(DurableEntity[None], kind="import"):
             elif n >= done:
                 await run.sleep("rest", 60 if plan else WEEK)
                 await run.step("check", ask, plan)
-            if plan == "bug":
-                raise NameError("private typo")
+            if plan in BUGS:
+                raise BUGS[plan]("private typo")
 
         with suppress(*[Rejected] * (name == "tolerant")):
             await run.each(name, range(total), document, window=window)
