@@ -1,11 +1,14 @@
 """What `tasks`, `show` and the timeline say about a saga in `run.each`."""
 
+from functools import partial
+
 import pytest
 import trio
 
 from clusterkit import Config
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.tasks import listing
+from clusterkit.inspection.tasks.queries import count_finished
 from tests.durable.inspection.imports import BUGS, Import, Sheet, submit
 from tests.durable.inspection.listing import shown, start, typed
 from tests.durable.tasks.sagas import once
@@ -101,6 +104,13 @@ async def test_more_failing_items_than_a_list_reads_are_counted(sim, monkeypatch
     monkeypatch.setattr(listing, "MAX_STEPS", 0)
     [call] = (await listed(sim))["each"]
     assert (call["done"], call["failing"]) == (12, None)
+
+
+@once
+async def test_deleted_steps_count_when_a_list_asks_whether_a_saga_has_gone_on(sim):
+    node = await started(sim, done=12, window=2)
+    count = partial(count_finished, "import", "a", (await listed(sim))["id"])
+    assert await node.store.database().read_in_background(count) == 12 + 2
 
 
 @pytest.mark.parametrize("bug", BUGS)
