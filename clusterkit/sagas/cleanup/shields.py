@@ -131,7 +131,7 @@ class CleanupShields:
         self, shield: _StepShield, work: Callable[[], Awaitable[Any]]
     ) -> Any:
         branch, loop = shield.branch, self._loop
-        task, values, errors = loop.current_task(), [], []
+        task, values, errors = loop.current_task(), list[Any](), list[Exception]()
 
         async def finish() -> None:
             if is_cancelled:
