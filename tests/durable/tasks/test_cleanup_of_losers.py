@@ -232,9 +232,20 @@ async def test_an_operator_ends_the_wait(sim, loop, step, undo, caplog):
 
 
 @on_both_loops
+@pytest.mark.parametrize("is_caught", [False, True])
 @once
-async def test_a_handlers_cancel_lets_the_block_go_on(sim, loop, caplog):
-    rental = rental_of(sim, group_of(loop), render)
+async def test_a_handlers_cancel_lets_the_block_go_on(sim, loop, is_caught, caplog):
+    async def script(film, run):
+        async def scene(name):
+            if name == "a":
+                await render(film, run)
+            await run.sleep("render", 15)
+            raise Rejected
+
+        with suppress(BaseExceptionGroup if is_caught else ()):
+            await beside(group_of(loop), scene, "ab")
+
+    rental = Rental(sim, script, loop)
     await rental.begin()
     await trio.sleep(15)
     await rental.cancel()
