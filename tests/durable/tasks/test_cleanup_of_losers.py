@@ -246,6 +246,7 @@ async def test_a_handlers_cancel_lets_the_block_go_on(sim, loop, is_caught, capl
             await beside(group_of(loop), scene, "ab")
 
     rental = Rental(sim, script, loop)
+    rental.troubles["save"] = 40
     await rental.begin()
     await trio.sleep(15)
     await rental.cancel()
