@@ -8,6 +8,7 @@ The cancellation does not wait in these cases:
 
 - A `run.timeout` expires, or an operator cancels the saga (`end_waits`).
 - The run ends. A later run then does the cleanup.
+- The saga has a timer of its loop, as an old or cancelled one may. That timer must still work.
 - The wait is a `run.until` without a deadline. It may need what a cancelled branch would have done.
 - The block has branches of its own, which may race. A race cancels its losers at once. The
   block's waits are always interrupted, since nothing could end a losing wait afterwards.
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 
     from clusterkit.durable.turn import Turn
     from clusterkit.sagas.durable_tasks import DurableTasks
-    from clusterkit.sagas.steps.branches import Branch
+    from clusterkit.sagas.steps.branches import BranchState
     from clusterkit.sagas.steps.runner import StepRunner
     from clusterkit.sagas.task_record import TaskRecord
     from clusterkit.store.tasks.step_rows import Step
@@ -74,7 +75,7 @@ class _StepShield(Shield):
     """
 
     def __init__(
-        self, name: str, verb: str, branch: Branch, on_hurry: Callable[[Any], None]
+        self, name: str, verb: str, branch: BranchState, on_hurry: Callable[[Any], None]
     ) -> None:
         super().__init__(on_hurry)
         self.name, self.verb, self.branch = name, verb, branch
@@ -119,13 +120,16 @@ class CleanupShields:
         was_interrupted = notes.cancelled is not None or notes.outlasts
         # `AskedPolicy` reads the exception that is being handled, which a shield would hide.
         is_asked = record.status.asked and record.is_running and not record.undoes
-        if (
-            (was_interrupted and not notes.waited)
-            or is_asked
-            or self._waits.has_timer()
-        ):
+        if (was_interrupted and not notes.waited) or is_asked or self._has_timer():
             return work()
         return self._run_shielded(_StepShield(name, verb, branch, self._hurry), work)
+
+    def _has_timer(self) -> bool:
+        """Return whether a timer of the loop may limit a step. Most sagas cannot have one."""
+        is_cheap = (
+            not self._waits.volatile.reads_scopes
+        )  # on trio, it visits each branch
+        return (is_cheap or self._record.is_older()) and self._waits.has_timer()
 
     async def _run_shielded(
         self, shield: _StepShield, work: Callable[[], Awaitable[Any]]
@@ -175,7 +179,7 @@ class CleanupShields:
             is_cancelled |= shield.is_endless and has_ended
         return is_cancelled
 
-    def _repeat_cancel(self, branch: Branch) -> None:
+    def _repeat_cancel(self, branch: BranchState) -> None:
         """Let a postponed cancellation take effect, unless a further step of the cleanup follows."""
         task, passes = self._loop.current_task(), count()
 

@@ -147,3 +147,22 @@ async def test_undos_and_expired_blocks_do_not_delay_the_cleanup(sim, loop, stat
     await rental.cancel()
     await trio.sleep(0.5)
     assert rental.seen == ["pay", "work", "remove", "refund pay", "hook cancelled"]
+
+
+@once
+async def test_a_timer_limits_a_step_of_the_cancelled_method(sim):
+    async def script(film, run):
+        try:
+            await run.sleep("rest", DAY)
+        finally:
+            await film.do(run, "ask")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(5):
+                    await film.do(run, "save")
+            await film.do(run, "remove")
+
+    rental = Rental(sim, script)
+    rental.troubles["save"] = DAY
+    await rental.begin()
+    await rental.cancel()
+    assert await rental.end() == ["ask", "save", "remove", "hook cancelled"]

@@ -16,8 +16,6 @@ GROUPS = ["trio", "group", "each on trio", "each", "body on trio", "body"]
 RACES = ["race on trio", "race"]
 LEFT = ["gather", "left"]
 
-cleans_up = Promise("branch-cleans-up")
-
 
 def loop_of(form):
     return "trio" if "trio" in form else "asyncio"
@@ -99,7 +97,7 @@ async def render(film, run):
     await film.child(run, "bill")
 
 
-@cleans_up
+@Promise("branch-cleans-up")
 @pytest.mark.parametrize("form", GROUPS + RACES + LEFT)
 @pytest.mark.parametrize("place", ["work", "save"])
 @pytest.mark.parametrize("undo", [False, True])
@@ -113,7 +111,7 @@ async def test_the_whole_block_runs(sim, form, place, undo, caplog):
     assert not skipped(caplog)
 
 
-@cleans_up
+@Promise("branch-cleans-up")
 @pytest.mark.parametrize("form", ["trio", "group", "each", "body", "gather"])
 @pytest.mark.parametrize("seconds", [5.001, 7, 25, 55])
 @once
@@ -126,7 +124,7 @@ async def test_the_block_outlasts_its_host(sim, form, seconds):
     assert await rental.end() == ["work", "save", "remove", *ending(form)]
 
 
-@cleans_up
+@Promise("branch-cleans-up")
 @pytest.mark.parametrize("form", ["trio", "group", "each on trio", "gather"])
 @once
 async def test_only_the_first_handler_of_a_cancellation_cleans_up(sim, form):
@@ -162,7 +160,7 @@ async def test_the_branches_of_the_block_finish_their_steps(sim, form, place):
     assert (await rental.end())[4:] == ending(form)
 
 
-@cleans_up
+@Promise("branch-cleans-up")
 @pytest.mark.parametrize("form", ["trio", "group", "each", "body", "race on trio"])
 @pytest.mark.parametrize("block", ["around", "inside", "inside, uncaught"])
 @once
@@ -210,7 +208,7 @@ async def test_a_deadline_around_the_group_ends_the_wait(sim, loop, caplog):
     assert skipped(caplog) == ["save"]
 
 
-@cleans_up
+@Promise("branch-cleans-up")
 @on_both_loops
 @pytest.mark.parametrize("step", ["save", "cool"])
 @pytest.mark.parametrize("undo", [False, True])
