@@ -114,6 +114,23 @@ async def test_no_items_take_one_row(sim, items):
     assert (await saga.end()).outcome == "done"
 
 
+@pytest.mark.parametrize("items", [[], ["a"]])
+@once
+async def test_a_call_that_is_cancelled_as_it_begins_stays_cancelled(sim, items):
+    async def script(_, run):
+        with trio.CancelScope() as scope:
+            scope.cancel()
+            await run.each("rows", items, saga.effect)
+        await run.sleep("night", 30)
+
+    saga = Saga(script, is_saga=True)
+    await saga.start(sim)
+    await trio.sleep(2)
+    await saga.kill()
+    assert (await saga.end(60)).outcome == "done"
+    assert not saga.calls
+
+
 @on_both_loops
 @once
 async def test_a_huge_range_is_parked_and_cancelled(sim, loop):
