@@ -5,6 +5,8 @@ from __future__ import annotations
 from itertools import product
 from typing import NamedTuple
 
+from .cleanup_laws import CLEANUP_LAWS
+from .each_laws import EACH_LAWS
 from .laws import LAWS, health, progress
 from .ledger import LEDGER_LAWS, arguments_stay, deletions_leave_orders_whole
 from .stop_laws import STOP_LAWS
@@ -40,7 +42,7 @@ def _checks(journal):
     else:
         current = journal.without_stale() if journal.stale else journal
         runs = [r for r in journal.runs() if journal.program.node(r).kind == "undo"]
-        for law in LAWS + LEDGER_LAWS + STOP_LAWS:
+        for law in LAWS + LEDGER_LAWS + STOP_LAWS + CLEANUP_LAWS + EACH_LAWS:
             yield law, current if law in ORDER_LAWS else journal
         for law, run in product(UNDO_LAWS, runs):
             yield law, Undoing(current if law in ORDER_LAWS else journal, run)

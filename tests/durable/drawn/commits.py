@@ -7,9 +7,11 @@ from functools import cache
 
 from clusterkit.store.tasks.step_rows import parse_id, parse_step
 
+from .programs import node_name
+
 _OURS = "where kind glob 'drawn_*'"
 _TASKS = f"select kind, key, id, state from ck_task {_OURS}"
-_STEPS = f"select kind, key, id, data from ck_answer {_OURS} and id >= 's' and id < 't'"
+STEPS = f"select kind, key, id, data from ck_answer {_OURS} and id >= 's' and id < 't'"
 _STATES = f"select kind, key, version, value from ck_state {_OURS}"
 _ALARMS = """select replace(kind, '/tasks', ''), key, cast(name as integer)
 from ck_reminder where kind glob 'drawn_*/tasks'"""
@@ -49,12 +51,12 @@ class Commits:
         in_line = {task for task in parked if task[0].endswith("line")}  # may lack one
         if stray := (alarms - parked) | (parked - alarms - in_line):
             self._tell_once("stray", f"{sorted(stray)} are parked, or have alarms")
-        for kind, key, id_, data in read(_STEPS):
+        for kind, key, id_, data in read(STEPS):
             task, name, is_open = parse_id(id_)
             if (kind, key, task) not in tasks:
                 self._tell_once("stray", f"the step {name} has no task")
-            elif not name.startswith("(") and not is_open:
-                self._note_step(name, self._parse(data), host)
+            elif not (is_open or "(" in name or name.endswith("/")):  # or a cursor
+                self._note_step(node_name(name), self._parse(data), host)
 
     def _note_step(self, name, step, host):
         if name not in self._steps:

@@ -25,6 +25,7 @@ from tests.releases import LATEST
 
 from .audit import Violation, violations
 from .draw import draw, with_faults
+from .fanouts import draw_fanouts, with_spread_faults
 from .mistakes import draw_mistakes, with_mistaken_faults
 from .orders import draw_orders, with_aimed_faults
 from .shrink import variants
@@ -34,8 +35,12 @@ FAMILIES = {
     "trees": (draw, with_faults),
     "orders": (draw_orders, with_aimed_faults),
     "mistakes": (draw_mistakes, with_mistaken_faults),
+    "fanouts": (draw_fanouts, with_spread_faults),
 }
 """What draws the program of a seed, and what adds its faults."""
+
+UNRELEASED = ("fanouts",)
+"""The families whose programs the latest release cannot run."""
 
 MARGINS = {"unfinished runs": 0, "tries": 0, "commits": 0, "seconds": 1.0}
 """By how much each cost of a program may grow."""
@@ -185,7 +190,9 @@ def main():
         seeds, holds = range(given.first, given.first + given.count), True
         for family in [given.only] if given.only else FAMILIES:
             say(f"{family}:")
-            holds &= compare(Comparison(*players, family), seeds, shrinks=given.shrink)
+            theirs = None if family in UNRELEASED else players[1]
+            comparison = Comparison(players[0], theirs, family)
+            holds &= compare(comparison, seeds, shrinks=given.shrink)
     say(f"{sum(os.times()[:4]) / max(given.count, 1):.2f} s of CPU each")
     return not holds
 

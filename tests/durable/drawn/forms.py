@@ -22,6 +22,26 @@ def leaves(error):
     return [leaf for one in inner for leaf in leaves(one)] if inner else [error]
 
 
+async def _quietly(branch):
+    try:
+        await branch()
+    except* FAILURES:
+        pass  # the journal has it
+
+
+class Exit:
+    """A context manager that cleans up in its exit."""
+
+    def __init__(self, clean_up):
+        self.clean_up = clean_up
+
+    async def __aenter__(self):
+        pass
+
+    async def __aexit__(self, *_):
+        await self.clean_up()
+
+
 class Forms:
     """Has a method for each form. A subclass adds those that depend on the loop."""
 
@@ -29,6 +49,7 @@ class Forms:
         self.entity, self.run, self.name, self.arguments = entity, run, name, arguments
         self.world, self.program = entity.world, entity.world.program
         self.kind = self.program.node(name).kind
+        self.named = self.program.step_name
         self.note = partial(entity.note, run=name, start=next(self.world.starts))
         # A correction is a deploy, so it does not reach a start that is under way.
         self.corrected = {
@@ -74,7 +95,9 @@ class Forms:
         args = values(release.of_steps, {*self.arguments, ("price", release.price)})
         self.note("gives", name, tuple(args))
         if not node.changes:
-            return await self.run.step(name, entity.act, name, *args, **options)
+            return await self.run.step(
+                self.named(name), entity.act, name, *args, **options
+            )
         sheet, marks = Sheet(), []
         function = entity.fill if node.changes == "returned" else entity.annotate
         if node.undo:  # which gets the step's arguments, but not those of its partial
@@ -82,32 +105,37 @@ class Forms:
         else:
             call = function, sheet, marks, name
         try:
-            result = await self.run.step(name, *call, *args, **options)
+            result = await self.run.step(self.named(name), *call, *args, **options)
         finally:
             self.note("read", name, sheet.marks + marks)
         return result.number if node.changes == "returned" else result
 
     async def update(self, name, *_):
-        return await self.run.update(name, self.entity.add, name)
+        return await self.run.update(self.named(name), self.entity.add, name)
 
     async def sleep(self, name, node, _):
-        await self.run.sleep(name, node.seconds)
+        await self.run.sleep(self.named(name), node.seconds)
+
+    async def post(self, name, node, _):
+        """Send a message outside of steps, which is equal in all items."""
+        cls, key = self.world.address(self.name, self.entity.release)
+        await self.entity.node.entity(cls, key).post(cls.tally, self.name, node.id)
 
     async def nap(self, name, node, _):
         """Wait by a timer of the loop, until that mistake is corrected."""
         if self.name in self.corrected["timer"]:
-            await self.run.sleep(name, node.seconds)
+            await self.sleep(name, node, ())
         else:
             await self.wait(node.seconds)
             self.note("overslept", name)
 
     async def until(self, name, node, _):
         def take() -> str:
-            fact = self.entity.state.facts[f"{self.name}/{node.id}"].pop(0)
+            fact = self.entity.state.facts[self.program.box_of(name)].pop(0)
             self.entity.reach("condition", name)
             return fact
 
-        return await self.run.until(name, take, timeout=node.timeout)
+        return await self.run.until(self.named(name), take, timeout=node.timeout)
 
     async def child(self, name, node, _):
         cls, key = self.world.address(name, self.entity.release)
@@ -119,7 +147,9 @@ class Forms:
         args = values(self.entity.release.of_sagas, self.arguments)
         self.note("gives", name, tuple(args))
         ref = self.entity.node.entity(cls, key)
-        return await self.run.child(name, ref, cls.work, name, *args, **options)
+        return await self.run.child(
+            self.named(name), ref, cls.work, name, *args, **options
+        )
 
     # Blocks.
 
@@ -127,6 +157,19 @@ class Forms:
         for branch in self.branches(name, parts):
             await branch()
             self.entity.reach("between", name)
+
+    item = sequence
+
+    async def each(self, name, node, parts):
+        async def work(number):
+            await self.play(f"{name}.item{number}", parts)
+
+        try:
+            items = range(node.items)
+            await self.run.each(self.named(name), items, work, window=node.window)
+        except FAILURES as error:
+            self.note("passed on", name, repr(error))
+            raise
 
     async def loop(self, name, _, parts):
         for number in range(2):
@@ -147,19 +190,41 @@ class Forms:
             await self.play(f"{name}.compensation")
         return has_failed
 
-    async def cleanup(self, name, _, parts):
-        try:
-            await self.play(f"{name}.body", parts)
-        finally:
-            if self.run.outcome is None:  # or `gather` has left it behind the end
-                await self.play(f"{name}.cleanup")
+    async def cleanup(self, name, node, parts):
+        exits = [part for part in parts if part.is_exit]
+        body = partial(self.play, f"{name}.body", [p for p in parts if not p.is_exit])
+
+        async def clean_up():
+            if self.run.outcome is None:  # or a plain task has left this branch behind
+                await self.play(f"{name}.{'exit' if exits else 'cleanup'}", exits)
+
+        if node.style == "aexit":
+            async with Exit(clean_up):
+                await body()
+        elif node.style == "except":
+            try:
+                await body()
+            except self.cancellation:
+                await clean_up()
+                raise
+        elif node.style == "bare except":
+            try:
+                await body()
+            except:
+                await clean_up()
+                raise
+        else:
+            try:
+                await body()
+            finally:
+                await clean_up()
 
     async def timeout(self, name, node, parts):
         limit = node.seconds
         if node.is_dated:
             limit = self.world.datetime_at(self.world.date_of(name))
         try:
-            async with self.run.timeout(name, limit):
+            async with self.run.timeout(self.named(name), limit):
                 await self.play(f"{name}.body", parts)
         except TimeoutError:
             if node.raises and self.kind == "undo":  # any other saga would be stuck
@@ -181,6 +246,7 @@ class Forms:
 
 class OnTrio(Forms):
     wait, semaphore = staticmethod(trio.sleep), trio.Semaphore
+    cancellation = trio.Cancelled
     gather = Forms.group
 
     async def together(self, branches):
@@ -220,9 +286,19 @@ class OnTrio(Forms):
 
     first = race
 
+    async def beside(self, name, _, parts):
+        """Run the first part in the background of the others, and then cancel it."""
+        background, *others = self.branches(name, parts)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_quietly, background)
+            for branch in others:
+                await branch()
+            nursery.cancel_scope.cancel()
+
 
 class OnAsyncio(Forms):
     wait, semaphore = staticmethod(asyncio.sleep), asyncio.Semaphore
+    cancellation = asyncio.CancelledError
 
     async def together(self, branches):
         async with asyncio.TaskGroup() as group:
@@ -250,3 +326,11 @@ class OnAsyncio(Forms):
                 task.cancel()
         await tasks[index := min(map(tasks.index, done))]
         return index
+
+    async def beside(self, name, _, parts):
+        """Run the first part in the background of the others, and leave it behind."""
+        background, *others = self.branches(name, parts)
+        self.world.left_behind.append(task := asyncio.create_task(_quietly(background)))
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        for branch in others:
+            await branch()

@@ -169,11 +169,11 @@ def _is_kept_by_child(journal, order):
 
 def _is_named(journal, order):
     runs = (run for run in journal.runs() if is_inside(f"{run}.", order))
-    named = {entity for event in DOUBTS for entity in _logged(journal, event)}
+    named = {entity for event in DOUBTS for entity in logged(journal, event)}
     return any(journal.program.entity_of(run) in named for run in runs)
 
 
-def _logged(journal, event):
+def logged(journal, event):
     """Return the kind and key of each entity for which the log has an event."""
     texts = (entry.value for entry in journal.all("warning", event))
     return [re.search(r"entity=\W?(\w+)/((?:line )?[\w.]+)", t).groups() for t in texts]
@@ -181,7 +181,7 @@ def _logged(journal, event):
 
 def doubts_are_logged(journal):
     """The log names each run whose final step may have acted, and has not returned."""
-    named = _logged(journal, "final_step_unknown")
+    named = logged(journal, "final_step_unknown")
     for run in journal.runs():
         is_unknown = journal.final_outcome(run) == "unknown"
         if is_unknown and journal.program.entity_of(run) not in named:

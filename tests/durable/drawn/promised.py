@@ -29,6 +29,8 @@ FINAL = Promise("cancel-waits-for-final-step", "final-step-keeps-earlier-steps")
 FINAL_CHILD = Promise("final-child")
 NAMED = Promise("leftover-steps-logged")
 CYCLE = Promise("child-skips-queue-in-cycle")
+CLEANUP = Promise("cancel-runs-finally", "branch-cleans-up")
+EACH = Promise("each-item-once")
 AWAITED = Promise("steps-wait-for-cancelled-try")
 
 PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
@@ -81,6 +83,15 @@ PROMISES = dict.fromkeys(MARGINS, STRICTER) | {
     "undos_keep_their_values": [Promise("replaced-undo-values")],
     "overlaps_are_requested": [CYCLE],
     "timers_stop": [PARKING],
+    "cleanups_run": [CLEANUP],
+    "cleanup_is_last": [PARKING, AWAITED, RACE],
+    "only_cleanup_follows": [STOPS],
+    "all_items": [EACH],
+    "finished_items_rest": [EACH],
+    "windows": [EACH],
+    "cancel_begins_no_item": [STOPS],
+    "item_errors": [EACH, RACE],
+    "bare_posts": [Promise("bare-message-once")],
     "stored_steps": [STEP, STOPS],
     "stale_hosts": STRICTER,
     "stored_results": [STEP],

@@ -8,7 +8,7 @@ from math import inf
 from tests.durable.trials import IN_FLIGHT
 from tests.durable.workshop_audit import ORDERLY
 
-from . import laws, undo_laws
+from . import cleanup_laws, each_laws, laws, undo_laws
 from .laws import MOMENT
 
 PROMPT = 3.0
@@ -22,6 +22,8 @@ REPEATS |= {"slow_store": 4, "lost_answers": 6, "late_commits": 6}
 ORDER_LAWS = (
     laws.no_repeat, laws.closed_blocks, laws.hook_is_last, laws.lines, laws.deadlines,
     undo_laws.undo_order, undo_laws.undos_come_last, undo_laws.cancel_stops,
+    cleanup_laws.cleanup_is_last, cleanup_laws.only_cleanup_follows, each_laws.windows,
+    each_laws.finished_items_rest, each_laws.cancel_begins_no_item,
 )  # fmt: skip
 """They pass over a host that is frozen or cut off, once another has taken over. Its try is
 one that runs twice, or a request that reaches its service late. `stale_hosts` bounds that."""
@@ -40,7 +42,8 @@ def _tries_after_commits(journal):
     for began in journal.all("began"):
         commits = journal.all("stored", began.name)
         node = journal.program.node(began.run)
-        if node.kind in ("saga", "task") and not node.queue:
+        is_cleanup = node.kind == "saga" and journal.program.cleans_up(began.name)
+        if node.kind in ("saga", "task") and not (node.queue or is_cleanup):
             commits = commits + journal.all("withdrawn", began.run)
         for commit in commits:
             if began.at > commit.at:
@@ -137,8 +140,7 @@ def steady_time(journal):
 def facts_win(journal):
     """An `until` does not time out after its fact is committed."""
     for _, end, _ in _expiries(journal):
-        node = journal.program.node(end.name)
-        put = journal.first("put", f"{end.run}.{node.id}")
+        put = journal.first("put", journal.program.box_of(end.name).replace("/", "."))
         if put and put.at < end.at:
             yield f"{end.name} has timed out, though its fact was there"
 
@@ -158,7 +160,9 @@ def prompt(journal):
             journal.first("reached", end.name),
         )
         if node.form in ("sleep", "until") and node.trouble != "flaky":
-            put = journal.first("put", f"{end.run}.{node.id}")
+            put = journal.first(
+                "put", journal.program.box_of(end.name).replace("/", ".")
+            )
             seconds = node.seconds if node.form == "sleep" else node.timeout or inf
             due = min(
                 reached.time + seconds, max(reached.time, put.time) if put else inf

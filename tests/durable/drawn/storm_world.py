@@ -63,7 +63,7 @@ def storm_class(base, kind):
         def meet_trouble(self, name):
             """Let an update or a condition fail after it has made its change."""
             self.world.tries[name] += 1
-            deeds = TROUBLES[self.world.program.node(name).trouble]
+            deeds = TROUBLES[self.world.program.trouble_of(name)]
             if (deed := deeds[: self.world.tries[name]][-1]) != "acts":
                 raise Rejected(name) if deed == "refuses" else OSError(name)
 

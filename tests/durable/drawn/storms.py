@@ -1,6 +1,6 @@
 """Draws a *storm* from a seed: a program on three hosts, with faults that overlap.
 
-    python -m tests.durable.drawn.storms FIRST COUNT [--shrink]
+    python -m tests.durable.drawn.storms FIRST COUNT [--only FAMILY] [--shrink]
 
 This prints a line for each seed that fails. With a single seed it prints the journal and the
 program.
@@ -13,16 +13,19 @@ import sys
 from dataclasses import replace
 from random import Random
 
+from tests.core.casts.world import say
 from tests.durable.spikes import Spike
 from tests.durable.workshop_audit import ORDERLY
 from tests.durable.world import FAULTS
 from tests.promises import STRICT, Stricter
 
-from .comparison import Comparison, compare
-from .draw import draw
+from .comparison import FAMILIES, Comparison, compare
 from .programs import PLACES, Fault, Storm
 from .promised import PROMISES
 from .storm_world import play
+
+STORMY = ("trees", "fanouts")
+"""The families whose programs are played in storms."""
 
 AIMED = ("kill", "freeze")
 """Faults that hit the host of their entry. After a commit, it has not got the answer yet."""
@@ -37,16 +40,18 @@ COMMITS = (
 OTHERS = (("reached", "step"), ("began", ""), ("acted", ""), ("ended", ""))
 
 
-def draw_storm(seed):
+def draw_storm(seed, family="trees"):
     """Of each seven seeds, one has no fault, one only shutdowns, and one only aimed faults.
 
     Two have a bad release, one of them among other faults.
     """
-    rng, program = Random(f"{seed}/storm"), draw(seed)
+    rng, program = Random(f"{seed}/storm"), FAMILIES[family][0](seed)
     latency = rng.choice([0.002, 0.02])
     kinds = {0: (), 1: sorted(ORDERLY), 2: AIMED, 3: ()}.get(seed % 7, MIXED)
     names = rng.choices(kinds, k=rng.choice([2, 3, 5, 8])) if kinds else []
     faults = [_fault(rng, name, latency) for name in names]
+    if family == "fanouts":
+        faults = [_aimed_at_items(rng, fault) for fault in faults]
     if seed % 7 in (3, 4):
         options = {"seconds": rng.choice([3, 15]), "places": (*rng.sample(PLACES, 2),)}
         faults.append(
@@ -73,6 +78,12 @@ def _fault(rng, kind, latency):
     return Fault(kind, event, label, round(delay, 4), skips=skips)
 
 
+def _aimed_at_items(rng, fault):
+    if rng.random() < 0.3:
+        return replace(fault, event="forgotten", label="")
+    return replace(fault, skips=fault.skips + rng.randrange(4))
+
+
 def _varied(rng, node):
     """Turn some steps into updates, and let some conditions fail once."""
     is_plain = node.form == "step" and not (node.undo or node.final or node.tries)
@@ -86,11 +97,11 @@ def _varied(rng, node):
 class Storms(Comparison):
     """Judges the storm of each seed."""
 
-    def __init__(self):
-        super().__init__(play)
+    def __init__(self, family="trees"):
+        super().__init__(play, family=family)
 
     def check(self, seed):
-        program = draw_storm(seed)
+        program = draw_storm(seed, self.family)
         failures = self.judge(program, play(program))
         return program, [failure for failure in failures if _counts(failure.law)]
 
@@ -103,10 +114,15 @@ def main():
     parser = argparse.ArgumentParser(description="Check drawn sagas in storms.")
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("count", type=int, help="the number of seeds")
+    parser.add_argument("--only", choices=STORMY, help="one family")
     parser.add_argument("--shrink", action="store_true", help="each program that fails")
     given = parser.parse_args()
     seeds = range(given.first, given.first + given.count)
-    return not compare(Storms(), seeds, shrinks=given.shrink)
+    holds = True
+    for family in [given.only] if given.only else STORMY:
+        say(f"{family}:")
+        holds &= compare(Storms(family), seeds, shrinks=given.shrink)
+    return not holds
 
 
 if __name__ == "__main__":

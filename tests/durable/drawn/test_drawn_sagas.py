@@ -10,9 +10,11 @@ from tests.marks import schedule_seeds
 from tests.promises import STRICT, judge
 from tests.releases import LATEST
 
-from . import mistakes, order_rules, rules, step_rules, stop_rules
+from . import fanout_rules, mistakes, order_rules, rules, step_rules, stop_rules
 from .audit import violations
+from .cleanup_laws import CLEANUP_LAWS
 from .comparison import Comparison
+from .each_laws import EACH_LAWS
 from .laws import LAWS
 from .ledger import LEDGER_LAWS, is_order
 from .orders import THEMES, draw_orders, theme_of
@@ -27,14 +29,14 @@ from .world import play
 SEEDS = 2 if STRICT else 12
 """How many programs a seed of the test stands for. `bin/explore` plays more."""
 
-RULES = rules.RULES | step_rules.RULES | stop_rules.RULES
+RULES = rules.RULES | step_rules.RULES | stop_rules.RULES | fanout_rules.RULES
 
 
 def check(comparison, seed, module="comparison"):
     program, failures = comparison.check(seed)
     mode = "" if STRICT else "CLUSTERKIT_TEST_ONLY_PROMISES=1 "
-    only = f" --only {comparison.family}" if module == "comparison" else ""
-    command = f"{mode}python -m tests.durable.drawn.{module} {seed} 1{only} --shrink"
+    options = f"{seed} 1 --only {comparison.family} --shrink"
+    command = f"{mode}python -m tests.durable.drawn.{module} {options}"
     judge(failures, PROMISES, f"{program.text()}\n\nto see its journal: {command}")
 
 
@@ -94,6 +96,11 @@ def test_drawn_mistakes_keep_the_laws(sim_seed):
         check(Comparison(play, family="mistakes"), seed)
 
 
+def test_drawn_fanouts_keep_the_laws(sim_seed):
+    for seed in schedule_seeds(sim_seed, 6 if STRICT else 24):
+        check(Comparison(play, family="fanouts"), seed)
+
+
 def test_the_ledger_judges_each_drawn_order():
     for seed in range(20):
         assert theme_of(seed) == "trees" or all(map(is_order, draw_orders(seed).roots))
@@ -102,6 +109,11 @@ def test_the_ledger_judges_each_drawn_order():
 @pytest.mark.parametrize("number", [2, 3])
 def test_drawn_programs_keep_the_laws_in_storms(sim_seed, number):
     check(Storms(), 2 * sim_seed + number, "storms")
+
+
+def test_drawn_fanouts_keep_the_laws_in_storms(sim_seed):
+    for seed in schedule_seeds(sim_seed + 1, 2 if STRICT else 4):
+        check(Storms("fanouts"), seed, "storms")
 
 
 def test_programs_do_no_worse_than_on_the_latest_release():
@@ -124,6 +136,7 @@ def test_the_comparison_notices_a_further_commit():
 
 def test_each_law_has_its_promises():
     laws = LAWS + UNDO_LAWS + LEDGER_LAWS + STOP_LAWS + STORM_LAWS
+    laws += CLEANUP_LAWS + EACH_LAWS
     assert {law.__name__ for law in laws} <= PROMISES.keys()
 
 

@@ -57,11 +57,16 @@ class Undoing:
         stored = tries[0].ended._replace(time=tries[0].ended.time + 1)
         return not journal.is_disturbed(journal.first("reached", name), stored)
 
-    def has_got(self, name):
-        """Return whether the method had the result of a verb when it returned."""
+    def has_got(self, name, *, or_later=False):
+        """Return whether the method had the result of a verb when it returned.
+
+        A branch that it has left behind may get one later.
+        """
         end = self.journal.all("returned", f"{self.run}.body")[-1]
         entries = self.journal.all("returned", name)
-        return any(entry.start == end.start and entry.at < end.at for entry in entries)
+        return any(
+            e.start == end.start and (or_later or e.at < end.at) for e in entries
+        )
 
     def sure_finals(self):
         """Return the final steps that may have acted, by all that anyone can know."""
@@ -101,7 +106,7 @@ class Undoing:
 
     def may_stay(self, name):
         if self.outcome == "done":
-            return self.has_got(name)
+            return self.has_got(name, or_later=True)
         got, journal = self.journal.first("returned", name), self.journal
         begins = (
             journal.first("hook", final)
@@ -230,14 +235,14 @@ def tries_finish(saga):
 def cancel_stops(saga):
     """After a cancel no try begins, but while it waits for a final step or its tail; then no final one.
 
-    The exception is a step under `finally`.
+    The exception is a step of a cleanup.
     """
     journal = saga.journal
     for cancel in journal.all("cancelled", saga.run)[:1]:
         for entry in journal.all("began"):
             if entry.run != saga.run or entry.time <= cancel.time + MOMENT:
                 continue
-            if entry.name.endswith("cleanup"):
+            if journal.program.cleans_up(entry.name):
                 continue
             if entry.name in saga.finals:
                 first = journal.first("began", entry.name)
@@ -291,6 +296,8 @@ def done_steps(saga):
         s.done_steps[saga.run] for s in journal.states if saga.run in s.done_steps
     ):
         for name in saga.verbs:
+            if journal.program.scope_of(name) != saga.run:
+                continue  # the steps of an item are deleted
             is_undone = journal.all("undo began", name)
             is_gone = is_undone and not saga.requests  # which may have skipped the undo
             if name in seen and (is_gone or not saga.has_returned(name)):

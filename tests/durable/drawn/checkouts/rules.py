@@ -24,7 +24,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.runtime import faults, rejections
 from clusterkit.runtime.process.tasks.run import NoTurn
 from clusterkit.sagas.children.child_step import ChildStep
-from clusterkit.sagas.cleanup import phases, runner as cleanup_runner
+from clusterkit.sagas.cleanup import blocks, phases
 from clusterkit.sagas.steps import bare_sends, copier, outcomes
 from clusterkit.sagas.steps.divergence import DivergenceCheck
 from clusterkit.sagas.steps.runner import StepRunner
@@ -110,8 +110,8 @@ def without_outer_time(value):
 
 
 RULES = {
-    "result answers for the own post": CheckoutRule(
-        returns(ref, "own_post"), "own_results", 0
+    "a post returns the key of its run": CheckoutRule(
+        returns(ref, "answer_of_post", ""), "own_results", 0
     ),
     "a message outside of steps has a key": CheckoutRule(
         returns(bare_sends, "replay_key"), "sends_count_once", 0
@@ -159,7 +159,7 @@ RULES = {
         returns(phases, "_needs_probe", False), "cleanups", 1
     ),
     "a cleanup begins no other step": CheckoutRule(
-        returns(cleanup_runner, "_is_cleanup", True), "cancels_stop_other_steps", 5
+        returns(blocks, "is_cleanup", True), "cancels_stop_other_steps", 5
     ),
     "a repeated reminder keeps its missed": CheckoutRule(
         replaces(Schedule, "covered_until", lambda _, now: now),

@@ -182,10 +182,10 @@ class CheckoutWorld(logging.Handler):
         ref = ref.idempotent(caller.name) if caller.has_key else ref
         await trio.sleep(caller.begins)
         try:
-            await ref.post(payroll.slip, caller.name, caller.seconds)
+            key = await ref.post(payroll.slip, caller.name, caller.seconds)
             self.note("posted", caller.name)
             await trio.sleep(caller.pause)
-            self.note("result", caller.name, await ref.result(payroll.slip))
+            self.note("result", caller.name, await ref.result(payroll.slip, key=key))
         except (ClusterError, Rejected) as error:
             self.note("result", caller.name, type(error))
 
