@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import TYPE_CHECKING, Any, cast
+from weakref import proxy
 
 from clusterkit.actors.runner import Postponed
 
@@ -18,7 +19,8 @@ class PostponedCancel(Postponed):
     """A request to cancel the current task. A task group withdraws its own with `uncancel`."""
 
     def __init__(self, error: BaseException | None) -> None:
-        self._task = cast("asyncio.Task[Any]", asyncio.current_task())
+        # The task's context holds this object.
+        self._task = cast("asyncio.Task[Any]", proxy(asyncio.current_task()))
         self._requests = self._task.cancelling()
         self._message = error.args[:1] if error else ()
         self._handle: asyncio.Handle | None = None

@@ -53,7 +53,7 @@ That is enough to enter or leave a `run.timeout`, and for new branches to begin 
 _REMEDY: Final = "its cleanup was interrupted; do the rest of that block's work by hand"
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, slots=True)
 class _Deadline:
     """The block of a `run.timeout`."""
 
