@@ -7,7 +7,7 @@ import pytest
 
 from tests.core.casts.comparison import released
 from tests.marks import schedule_seeds
-from tests.promises import STRICT, judge
+from tests.promises import STRICT, Promise, judge
 from tests.releases import LATEST
 
 from . import fanout_rules, mistakes, order_rules, rules, step_rules, stop_rules
@@ -53,6 +53,18 @@ def test_a_replay_waits_as_long_for_a_loser_that_has_finished(loop):
     for seed in range(4):
         program = Program(seed, (root,), (Fault("crash", "hook"),), loop, latency=0.002)
         assert not violations(play(program))
+
+
+@Promise("branch-cleans-up")
+@pytest.mark.parametrize("loop", ["trio", "asyncio"])
+def test_a_failure_waits_for_all_items_of_a_siblings_cleanup(loop):
+    step = Node(6, "step", seconds=1)
+    release = Node(5, "each", (step,), items=4, window=2, is_exit=True)
+    branches = Node(3, "cleanup", (Node(7, "step"), release)), fanout_rules.REFUSAL
+    root = Node(1, "child", (Node(2, "group", branches),))
+    journal = play(Program(0, (root,), loop=loop))
+    assert journal.all("returned", "1.body.2.3.exit.5.item3")
+    assert not violations(journal)
 
 
 def play_tail_after_branches(cancel):
