@@ -166,3 +166,28 @@ async def test_a_timer_limits_a_step_of_the_cancelled_method(sim):
     await rental.begin()
     await rental.cancel()
     assert await rental.end() == ["ask", "save", "remove", "hook cancelled"]
+
+
+@Promise("cancel-runs-finally")
+@pytest.mark.parametrize("form", ["trio", "group", "gather", "each"])
+@once
+async def test_each_branch_of_a_cleanup_runs_all_its_steps(sim, form):
+    async def script(film, run):
+        async def release(name):
+            await film.do(run, f"stop {name}")
+            await film.do(run, f"remove {name}")
+
+        try:
+            await run.sleep("rest", DAY)
+        finally:
+            if form == "each":
+                await run.each("release", [*"abc"], release, window=2)
+            else:
+                await beside(form, release, "abc")
+
+    rental = Rental(sim, script, loop_of(form))
+    await rental.begin()
+    await rental.cancel()
+    *steps, hook = await rental.end()
+    assert sorted(steps) == [f"{a} {b}" for a in ("remove", "stop") for b in "abc"]
+    assert hook == "hook cancelled"
