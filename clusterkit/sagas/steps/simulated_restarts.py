@@ -58,13 +58,13 @@ class SimulatedRestarts:
         self._snapshot = ArgumentSnapshot()
         # The seconds of this run that a replay will skip, because their steps are stored.
         self._skipped_time = 0.0
-        # The value of `_skipped_time` when each unfinished step began.
-        self._skipped_before: dict[str, float] = {}
+        # The value of `_skipped_time` when each unfinished step began, and the time then.
+        self._skipped_before: dict[str, tuple[float, float]] = {}
 
-    def enter(self, name: str, *, is_finished: bool) -> None:
-        """Record that a step or wait begins."""
+    def enter(self, name: str, now: float, *, is_finished: bool = False) -> None:
+        """Record that a step or wait begins. The cursor of `run.each` begins before its items."""
         if not is_finished:
-            self._skipped_before[name] = self._skipped_time
+            self._skipped_before.setdefault(name, (self._skipped_time, now))
         elif name == self.last:
             self.last = None
 
@@ -95,11 +95,11 @@ class SimulatedRestarts:
 
     async def restart_after(self, runner: StepRunner, name: str) -> None:
         """End the run when a new step or wait returns, if a restart would lose nothing."""
-        if (before := self._skipped_before.pop(name, None)) is None:
+        if name not in self._skipped_before:
             return
         run, commits, waits = runner.run, runner.commits, runner.waits
-        now = commits.now()
-        self._skipped_time = max(self._skipped_time, before + now - waits.open[name])
+        (before, began), now = self._skipped_before.pop(name), commits.now()
+        self._skipped_time = max(self._skipped_time, before + now - began)
         stored = self.timeouts & commits.record.open_steps.keys()
         if (
             self.left > 0

@@ -99,6 +99,40 @@ async def test_each_item_takes_effect_once_through_a_kill_and_a_stop(sim, loop):
     assert len(set.union(*ids.values())) == 40
 
 
+@once
+async def test_items_without_steps_count_as_progress_between_kills(sim):
+    async def item(_, __, n):
+        await gate.acquire()
+        saga.calls.append(n)
+
+    saga, gate = batch(item, range(6), "trio", window=1), trio.Semaphore(0)
+    await saga.start(sim)
+    for _ in range(5):
+        gate.release()
+        await trio.sleep(20)
+        await saga.kill()
+    gate.release()
+    assert (await saga.end()).outcome == "done"
+    assert saga.calls == [*range(6)]
+
+
+@once
+async def test_the_simulator_shows_that_a_replay_loses_variables(sim):
+    async def script(_, run):
+        async def item(n):
+            await run.step("work", act, saga, f"{n}", 1)
+            seen.append(n)
+
+        seen = []
+        await run.each("rows", range(300), item, window=10)
+        return seen
+
+    saga = Saga(script, "asyncio", is_saga=True)
+    await saga.start(sim)
+    assert (await saga.end(60)).result == []
+    assert len(saga.calls) == 300
+
+
 @pytest.mark.parametrize("items", [[], (), range(0), range(10**18, 0)])
 @once
 async def test_no_items_take_one_row(sim, items):
