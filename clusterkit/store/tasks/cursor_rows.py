@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
     from clusterkit.store.tasks.step_rows import Step
 
+ITEM_END: Final = "(end)"
+"""After an item's prefix, the name of the commit that deletes its steps."""
+
 EACH: Final = "each"
 """The verb of a cursor."""
 
