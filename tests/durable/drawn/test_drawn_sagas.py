@@ -67,6 +67,54 @@ def test_a_failure_waits_for_all_items_of_a_siblings_cleanup(loop):
     assert not violations(journal)
 
 
+def released_by(form, style=""):
+    """Return a block whose cleanup has the step 12, and then the branches of 13."""
+    steps = Node(14, "step", seconds=1), Node(15, "step")
+    wide = Node(13, form, steps, items=3, window=2, is_exit=True)
+    parts = Node(11, "step", seconds=1), Node(12, "step", seconds=1, is_exit=True), wide
+    return Node(10, "cleanup", parts, style=style)
+
+
+@Promise("branch-cleans-up")
+@pytest.mark.parametrize("form", ["group", "each"])
+def test_the_handler_of_a_cancelled_branch_may_start_branches_on_trio(form):
+    branches = released_by(form, "except"), fanout_rules.REFUSAL
+    journal = play(step_rules.saga(Node(2, "group", branches)))
+    assert journal.all("returned", "1.body.2.10.exit.12")
+    assert not violations(journal)
+
+
+@Promise("cancel-runs-finally")
+@pytest.mark.parametrize("seed", [0, 1])
+@pytest.mark.parametrize("form", ["gather", "each"])
+def test_a_cleanup_that_a_cancel_meets_may_start_branches_later(form, seed):
+    cancel = Fault("cancel", "acted", "12")
+    journal = play(step_rules.saga(released_by(form), fault=cancel, seed=seed))
+    assert journal.all("returned", "1.body.10.exit")
+    assert not violations(journal)
+
+
+@Promise("cancel-runs-finally")
+def test_a_cancel_before_its_commit_loses_no_cleanup_of_a_loser():
+    exits = Node(9, "step", is_exit=True), Node(11, "sleep", is_exit=True)
+    parts = Node(5, "cleanup", (Node(8, "step"), *exits)), Node(4, "step")
+    options = {"seed": 65, "loop": "trio", "latency": 0.002, "parks": False}
+    cancel = Fault("tasks cancel", "returned", "9")
+    program = step_rules.saga(Node(2, "beside", parts), fault=cancel, **options)
+    journal = play(replace(program, restarts=True))
+    assert journal.all("returned", "1.body.2.5.exit")
+    assert not violations(journal)
+
+
+def test_a_cancel_leaves_no_row_of_an_item_that_is_just_ending():
+    item = Node(12, "cleanup", (Node(13, "sleep"),))
+    root = Node(1, "child", (fanout_rules.each(item),), kind="undo")
+    cancel = Fault("cancel", "forgotten", "2.item0")
+    assert not violations(
+        play(Program(1095, (root,), (cancel,), "asyncio", latency=0.02))
+    )
+
+
 def play_tail_after_branches(cancel):
     """Play a saga whose step 9 follows a final step that has run beside another branch."""
     branches = Node(3, "step", final=True), Node(4, "sleep", seconds=1)

@@ -227,9 +227,21 @@ def tries_finish(saga):
         seconds = node.timeout or (LAST_TRY if is_limited else float("inf"))
         is_early = ended.value == "cut" and ended.time < began.time + seconds - MOMENT
         if is_early and not (
-            journal.is_disturbed(began, ended) or is_refused_at(journal, ended)
+            journal.is_disturbed(began, ended)
+            or is_refused_at(journal, ended)
+            or _meets_bug_at(journal, ended)
         ):
             yield f"a try of {began.name} is cut at {ended.time:.4f}"
+
+
+def _meets_bug_at(journal, now):
+    """Return whether a bug has just led another branch to a cleanup, which makes the saga stuck."""
+    return any(bug.at < now.at for bug in journal.all("bug")) and any(
+        entry.run == now.run
+        and abs(entry.time - now.time) <= MOMENT
+        and journal.program.cleans_up(entry.name)
+        for entry in journal.all("cut")
+    )
 
 
 def cancel_stops(saga):
