@@ -75,9 +75,9 @@ def _was_in_branch(journal, block, verb):
 
 def _is_excused(journal, block, run, verb):
     program = journal.program
-    if program.node(block).style.endswith("except") and journal.outcomes(
-        f"{block}.body"
-    ):
+    cuts = [cut.value for cut in journal.all("cut", f"{block}.body")]
+    has_ended = journal.outcomes(f"{block}.body") or "failing" in cuts
+    if program.node(block).style.endswith("except") and has_ended:
         return True  # after a failure, it is a compensation
     is_cancelled = journal.may_be_cancelled(run)
     if is_cancelled and _was_stuck(journal, run):

@@ -204,8 +204,9 @@ class Forms:
         elif node.style == "except":
             try:
                 await body()
-            except self.cancellation:
-                await clean_up()
+            except BaseException as error:  # a nursery raises a group
+                if all(isinstance(one, self.cancellation) for one in leaves(error)):
+                    await clean_up()
                 raise
         elif node.style == "bare except":
             try:
