@@ -3,6 +3,9 @@
 A host of the previous release answers a `result` without a key with the latest run, whoever has
 posted it. The caller then checks that answer against the outcome of its own post. No other host's
 answer depends on these keys.
+
+A thread may serve many requests in one context. So a `BlockingRef` passes a `sender`, and sees only
+its own posts.
 """
 
 from __future__ import annotations
@@ -14,22 +17,24 @@ MOST_ENTITIES: Final = 100
 """For how many entities one context remembers posts. Each post copies the map, because tasks
 inherit it."""
 
-_posts: Final[ContextVar[dict[str, dict[str, list[str]]]]] = ContextVar("last posts")
+_Post = tuple[object, list[str]]
+_posts: Final[ContextVar[dict[str, dict[str, _Post]]]] = ContextVar("last posts")
 
 
-def note_post(entity: str, task: str) -> list[str]:
+def note_post(entity: str, task: str, sender: object = None) -> list[str]:
     """Return the list that is to get the key of a new post.
 
     Call this before the post is awaited, since `gather` awaits it in another context.
     """
     posts, keys = {**_posts.get({})}, list[str]()
-    posts[entity] = posts.pop(entity, {}) | {task: keys}
+    posts[entity] = posts.pop(entity, {}) | {task: (sender, keys)}
     if len(posts) > MOST_ENTITIES:
         del posts[next(iter(posts))]
     _posts.set(posts)
     return keys
 
 
-def last_post(entity: str, task: str) -> list[str]:
+def last_post(entity: str, task: str, sender: object = None) -> list[str]:
     """Return the list with the key of the last post. Clear it once its outcome is known."""
-    return _posts.get({}).get(entity, {}).get(task, [])
+    poster, keys = _posts.get({}).get(entity, {}).get(task, (sender, []))
+    return keys if poster is sender else []

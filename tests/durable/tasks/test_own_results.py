@@ -87,8 +87,8 @@ class Payroll(DurableEntity[int], kind="payroll"):
         return slip == again == Slip(name, (5, 6))
 
     @call
-    async def start(self, task: str, name: str) -> None:
-        await getattr(self, task).start(name)
+    async def start(self, task: str, name: str, key: str = "") -> None:
+        await getattr(self, task)[key].start(name)
 
     @call
     async def cancel(self, task: str, key: str = "") -> None:
@@ -217,6 +217,8 @@ async def test_equal_arguments_need_no_key(store_url):
         await payroll.call(Payroll.forward, "ann", is_cancelled=True)
         await run_for(payroll, "ann")
         await payroll.call(Payroll.start, "slip", "ann")
+        await payroll.call(Payroll.start, "slip", "bob", "run-1")
+        assert await payroll.result(Payroll.slip, key="run-1") == "bob"
         assert await payroll.result(Payroll.slip) == "ann"
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from clusterkit import TaskRunning
+from clusterkit import TaskRunning, blocking
 from clusterkit.errors import ConfigError
 from tests.durable.hosts import COOKIE, ROOT, Hosts, environment
 from tests.durable.inspection.listing import show
@@ -63,6 +63,21 @@ async def ask_old_host(office, prefix):
         assert await shared.result(task, key=key) == "ann"
 
 
+def serve_requests(address):
+    """A thread serves many requests, and each has its own reference."""
+
+    def office():
+        return client.entity(Office, "thread").within(60)
+
+    with blocking.create_client("web", nodes=[address], cookie=COOKIE) as client:
+        (anns := office()).post(Office.slip, "ann")
+        Context().run(anns.result, Office.slip)
+        Context().run(office().post, Office.slip, "bob")
+        assert office().result(Office.slip) == "bob"
+        with pytest.raises(ConfigError, match="key="):
+            anns.within(30).result(Office.slip)
+
+
 async def read_old_outcomes(office, prefix):
     await expect(office(f"{prefix}job"), "ann")
     for task in Office.slip, Office.queued:
@@ -92,6 +107,7 @@ async def test_through_an_upgrade_a_rollback_and_an_upgrade(
         await hosts.start("a", "slips:Office", package=previous_release)
         async with hosts.client() as client:
             await ask_old_host(office, "first ")
+            await trio.to_thread.run_sync(serve_requests, hosts.addresses["a"])
             # Ann's post is set aside, while Bob's run goes on into the upgrade.
             for key in "aside", "running":
                 await office(key).call(Office.close, True)
