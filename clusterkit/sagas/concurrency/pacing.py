@@ -29,6 +29,11 @@ class Pacing:
         self.slices: deque[Latch] = deque()
         self._burst = 0
 
+    @property
+    def is_full(self) -> bool:
+        """Whether the next step or wait would be held back."""
+        return self._burst >= SLICE
+
     async def wait(self) -> None:
         """Wait until a step or wait may begin."""
         self._burst += 1

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import Entity, RetryAfter, call, cast
+from clusterkit import Entity, Rejected, RetryAfter, call, cast
 from clusterkit.durable.posts import sending
 from clusterkit.entities.admission import admission, pace, wake_ups
 from clusterkit.sagas import durable_tasks
@@ -15,6 +15,7 @@ from clusterkit.sagas.children import child_step
 from clusterkit.sagas.concurrency import pacing
 from clusterkit.sagas.steps import quota
 from tests.durable.tasks.families import Family
+from tests.durable.tasks.saga_parts import refuse
 from tests.durable.tasks.sagas import Saga, on_both_loops, once
 from tests.promises import Promise
 
@@ -147,10 +148,10 @@ async def test_a_deadline_that_awaits_its_batch_wins_its_race(sim, loop, rival):
 async def test_a_shutdown_does_not_wait_for_queued_retries(sim, monkeypatch):
     due = after(sim, 1)
 
-    async def refuse() -> None:
+    async def put_off() -> None:
         raise RetryAfter(due)
 
-    await begin_many(Saga(lambda _, run: run.step("charge", refuse)), sim)
+    await begin_many(Saga(lambda _, run: run.step("charge", put_off)), sim)
     tick(monkeypatch, 100)
     await trio.sleep(2)
     with trio.fail_after(1):
@@ -279,3 +280,42 @@ async def test_a_paced_saga_keeps_its_order_and_can_catch_the_error_of_its_quota
     assert (await saga.end()).outcome == "done"
     assert saga.row()[1]["items"] == [*range(20), -1]
     assert ["use run.each" in str(error) for error in errors] == [True] * 10
+
+
+@Promise("branch-cleans-up")
+@on_both_loops
+@pytest.mark.parametrize("form", ["group", "each", "branches"])
+@once
+async def test_a_failure_skips_no_step_of_a_paced_cleanup(sim, loop, form, monkeypatch):
+    async def script(_, run):
+        def release(n):
+            return run.step(f"release {n}", saga.effect, n)
+
+        async def rent_all():
+            try:
+                await run.sleep("work", 100)
+            finally:
+                if form == "each":
+                    await run.each("machines", machines, release)
+                else:
+                    await saga.together(*(partial(release, n) for n in machines))
+
+        async def rent(n):
+            try:
+                pass
+            finally:
+                await release(n)
+
+        async def reject():
+            raise Rejected
+
+        if form == "branches":
+            await saga.together(*(partial(rent, n) for n in machines), reject)
+        else:
+            await saga.together(rent_all, partial(run.step, "check", refuse, saga, 1))
+
+    monkeypatch.setattr(pacing, "SLICE", 2)
+    saga, machines = Saga(script, loop, is_saga=True), [*"abcdefgh"]
+    await saga.start(sim)
+    assert (await saga.end()).outcome == "failed"
+    assert sorted(saga.calls) == machines
