@@ -9,9 +9,10 @@ The cancellation does not wait in these cases:
 - A `run.timeout` expires, or an operator cancels the saga (`end_waits`).
 - The run ends. A later run then does the cleanup.
 - The saga has a timer of its loop, as an old or cancelled one may. That timer must still work.
-- The wait is a `run.until` without a deadline. It may need what a cancelled branch would have done.
-- The block has branches of its own, which may race. A race cancels its losers at once. The
-  block's waits are always interrupted, since nothing could end a losing wait afterwards.
+- The wait is a `run.until` without a deadline, or follows `MAX_WAITS` others. The block may need
+  what a cancelled branch would have done.
+- The block has branches of its own, which may race. A race cancels its losers at once. If one of
+  the block's branches waits, all are interrupted, since nothing could end a loser afterwards.
 
 A replay takes the same path, because it shields the stored steps, too. But it does not shield a
 step that was cancelled without having made a cancellation wait; see the note `waited`.
@@ -33,7 +34,8 @@ from clusterkit.actors.tasks.scopes import current_scope
 from clusterkit.entities.failures import DeadlinePassed
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.sagas.cleanup import blocks
-from clusterkit.sagas.undo.leftovers import leftover, log_after, log_all
+from clusterkit.sagas.steps.branches import REMEDY
+from clusterkit.sagas.undo.leftovers import leftover, log_after
 from clusterkit.store.tasks.step_notes import Notes
 
 if TYPE_CHECKING:
@@ -50,7 +52,8 @@ GRACE: Final = 8
 """Passes of the loop for which a cleanup on asyncio may await something else between its steps.
 That is enough to enter or leave a `run.timeout`, and for new branches to begin their steps."""
 
-_REMEDY: Final = "its cleanup was interrupted; do the rest of that block's work by hand"
+MAX_WAITS: Final = 100
+"""The waits of one cleanup that may delay a cancellation. With more, it may be polling for ever."""
 
 
 @dataclass(eq=False, slots=True)
@@ -81,13 +84,15 @@ class _StepShield(Shield):
         self.name, self.verb, self.branch = name, verb, branch
         self.deadlines, self.ended = _deadlines.get(), trio.Event()
         self.is_waiting = self.is_interrupted = False
+        self.is_wait = verb not in blocks.ACTING
         self.expired: _Deadline | None = None
 
     @property
     def is_endless(self) -> bool:
-        """Whether this is a `run.until` that no deadline of the cleanup limits."""
+        """Whether this wait may go on for ever, since no deadline of the cleanup limits it."""
         is_limited = any(deadline.is_cleanup for deadline in self.deadlines)
-        return self.verb == "endless" and not is_limited
+        is_poll = self.is_wait and self.branch.waits > MAX_WAITS
+        return (self.verb == "endless" or is_poll) and not is_limited
 
     def interrupt(self) -> None:
         """Cancel the step."""
@@ -106,7 +111,7 @@ class CleanupShields:
 
     def __init__(self, runner: StepRunner) -> None:
         self._commits, self._record = runner.commits, runner.record
-        self._loop, self._waits, self._replay = runner.loop, runner.waits, runner.replay
+        self._loop, self._waits = runner.loop, runner.waits
         self._branches, self._waited = runner.branches, runner.sequencer.waited
         self._shields: dict[str, _StepShield] = {}
 
@@ -117,12 +122,15 @@ class CleanupShields:
         if (branch := self._branches.cleanups.get(name)) is None:
             return work()
         record, notes = self._record, self._record.notes_of(name)
+        shield = _StepShield(name, verb, branch, self._hurry)
+        branch.waits += shield.is_wait
+        branch.may_be_spared = not shield.is_endless and notes.waited is not False
         was_interrupted = notes.cancelled is not None or notes.outlasts
         # `AskedPolicy` reads the exception that is being handled, which a shield would hide.
         is_asked = record.status.asked and record.is_running and not record.undoes
         if (was_interrupted and not notes.waited) or is_asked or self._has_timer():
             return work()
-        return self._run_shielded(_StepShield(name, verb, branch, self._hurry), work)
+        return self._run_shielded(shield, work)
 
     def _has_timer(self) -> bool:
         """Return whether a timer of the loop may limit a step. Most sagas cannot have one."""
@@ -163,6 +171,8 @@ class CleanupShields:
             error_of_branch = branch.postponed and branch.postponed.error()
             raise error_of_branch or loop.cancellation(self._commits.run.no_turn)
         self._repeat_cancel(branch)
+        if branch.is_cut_off():
+            self._branches.report_gap(branch.root)
         if errors:
             raise errors.pop()
         return values.pop()
@@ -171,7 +181,6 @@ class CleanupShields:
         """Record a step that begins; return whether its branch has been cancelled already."""
         branch, self._shields[shield.name] = shield.branch, shield
         is_cancelled = branch.pause_cancel()
-        branch.may_be_spared = not shield.is_endless
         if branch.is_in_block and not blocks.handles_cancel():
             shield.expired = next((d for d in shield.deadlines if d.has_expired), None)
             # The end of a scope has spared the branch, but only up to this point.
@@ -186,38 +195,62 @@ class CleanupShields:
         def is_due() -> bool:
             if branch.step or not blocks.waits_in_cleanup(task, or_except=True):
                 return True
-            if next(passes) < GRACE:
+            # Stored steps return so soon that a replay would get past its join.
+            is_replay = any(one.step in self._record.steps for one in branch.helpers)
+            if next(passes) < GRACE and not is_replay:
                 return False
-            if not (branch.racers or self._replay.unreached):
-                self._report(None)
+            self._branches.report_gap(branch)
             return True
 
         if branch.postponed is not None:
             branch.postponed.repeat(is_due)
 
+    def watch(self, branch: BranchState) -> None:
+        """Log it if trio repeats a cancellation at the caller's next `await`, in a cleanup."""
+
+        def check() -> None:
+            task = branch.task()
+            is_in_block = branch.is_in_finally or (
+                branch.is_in_block and blocks.waits_in_cleanup(task, or_except=True)
+            )
+            if is_in_block and not (branch.step or blocks.joins(task)):
+                self._branches.report_gap(branch)
+
+        if self._commits.is_alive:
+            self._loop.on_repeated_cancel(check)
+
     def _hurry(self, shield: _StepShield) -> None:
         """Decide whether a cancellation waits for a step."""
-        commits, name = self._commits, shield.name
+        commits, name, branch = self._commits, shield.name, shield.branch
         is_over = not commits.is_alive or commits.is_stopped
         if is_over or not commits.runtime.nursery:
             shield.interrupt()
         elif shield.expired is not None:
             if not shield.expired.is_cleanup:
-                self._report(name)
+                self._branches.report(name)
             shield.interrupt()
-        elif not shield.branch.is_cancelled_from_outside:
+        elif not branch.is_cancelled_from_outside:
             shield.interrupt()
-        elif shield.is_endless or (
-            shield.branch.racers and shield.verb not in blocks.ACTING
+        elif branch.racers and (
+            shield.is_wait or branch.is_left_behind or branch.root.is_given_up
         ):
-            self._report(name)
-            self._note(shield, has_waited=False)
-            shield.interrupt()
+            branch.root.is_given_up = True
+            for one in self._shields.values():
+                if one is shield or (one.is_waiting and one.branch.root is branch.root):
+                    self._give_up(one)
+        elif shield.is_endless:
+            self._give_up(shield)
         else:
             shield.is_waiting = self.is_used = True
-            shield.branch.postponed = shield.branch.postponed or self._loop.postpone()
+            branch.postponed = branch.postponed or self._loop.postpone()
             self._note(shield, has_waited=True)
             commits.runtime.spawn(_interrupt_at_shutdown, shield)
+
+    def _give_up(self, shield: _StepShield) -> None:
+        self._branches.report(shield.name)
+        self._note(shield, has_waited=False)
+        shield.is_waiting, shield.branch.root.is_reported = False, True
+        shield.interrupt()
 
     def _note(self, shield: _StepShield, *, has_waited: bool) -> None:
         """Store the note `waited`. A wait or child without a row is about to store one."""
@@ -233,14 +266,6 @@ class CleanupShields:
         if name not in record.steps and record.notes_of(name).waited != has_waited:
             self._waited[name] = has_waited
             self._commits.queue(store)
-
-    def _report(self, name: str | None) -> None:
-        """Log that a cleanup is interrupted, unless an earlier run has got past that."""
-        commits, record = self._commits, self._record
-        is_new = name is None or record.notes_of(name).cancelled is None
-        if is_new and commits.is_alive and not commits.is_probe:
-            entity = commits.activation.name
-            log_all([leftover("undo_skipped", entity, record, name, _REMEDY)])
 
     @asynccontextmanager
     async def timeout(
@@ -289,7 +314,7 @@ class CleanupShields:
                 shield.expired = deadline
                 if shield.is_waiting:
                     deadline.has_ended_wait = deadline.is_cleanup
-                    self._report(shield.name)
+                    self._branches.report(shield.name)
                     shield.interrupt()
 
     def refuse(self) -> None:
@@ -313,6 +338,6 @@ def end_waits(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
     names = [n for n, row in steps if row.notes.waited and row.notes.cancelled is None]
     entity = tasks.activation.name
     log_after(
-        turn, [leftover("undo_skipped", entity, record, n, _REMEDY) for n in names]
+        turn, [leftover("undo_skipped", entity, record, n, REMEDY) for n in names]
     )
     tasks.steps.note(record, names, turn, Notes(waited=False, cancelled=0))

@@ -3,11 +3,14 @@
 import asyncio  # noqa: TID251
 from contextlib import suppress
 from functools import partial
+from itertools import count
 
 import pytest
 import trio
 
 from clusterkit import Rejected
+from clusterkit.sagas.cleanup import shields
+from clusterkit.sagas.concurrency import pacing
 from tests.durable.tasks.rentals import Rental, beside
 from tests.durable.tasks.sagas import DAY, events, on_both_loops, once
 from tests.promises import Promise
@@ -81,7 +84,7 @@ def ending(form):
 
 
 def skipped(caplog):
-    return [event.fields["step"] for event in events(caplog, "undo_skipped")]
+    return [event.fields.get("step") for event in events(caplog, "undo_skipped")]
 
 
 async def render(film, run):
@@ -269,6 +272,140 @@ async def test_a_wait_without_a_deadline_is_interrupted(sim, form, save, caplog)
     await rental.begin()
     assert await rental.end() == ["work", "save", *ending(form)]
     assert skipped(caplog) == ["the sibling is done"]
+
+
+@pytest.mark.parametrize("form", ["trio", "group", "gather"])
+@pytest.mark.parametrize("rounds", [3, 999])
+@once
+async def test_a_block_that_polls_for_ever_is_interrupted(
+    sim, form, rounds, caplog, monkeypatch
+):
+    async def scene(film, run):
+        try:
+            await film.do(run, "work")
+        finally:
+            for number in range(rounds):
+                await run.sleep(f"poll {number}", 10)
+            await film.do(run, "remove")
+
+    monkeypatch.setattr(shields, "MAX_WAITS", 3)
+    rental = rental_of(sim, form, scene)
+    await rental.begin()
+    rest, logged = (["remove"], []) if rounds == 3 else ([], ["poll 3"])
+    assert await rental.end() == ["work", *rest, *ending(form)]
+    assert skipped(caplog) == logged
+
+
+@once
+async def test_a_replay_interrupts_the_endless_wait_of_a_left_branch(sim, caplog):
+    async def script(film, run):
+        async def scene(name):
+            try:
+                await run.sleep(f"rest {name}", DAY)
+            finally:
+                await run.until(name, lambda: False, timeout={"b": 60}.get(name))
+                await film.do(run, "remove")
+
+        await cancelled_in("gather", lambda *_: beside("gather", scene, "ab"))(
+            film, run
+        )
+
+    rental = Rental(sim, script)
+    await rental.begin()
+    await trio.sleep(20)
+    await rental.replace_host("crash")
+    assert await rental.end() == ["remove", "hook done"]
+    assert not events(caplog, "task_stuck")
+
+
+@pytest.mark.parametrize("form", ["trio", "group"])
+@once
+async def test_a_race_inside_a_cancelled_block_ends(sim, form, caplog):
+    async def scene(film, run):
+        save, limit = partial(film.do, run, "save"), partial(run.sleep, "limit", 30)
+        try:
+            await film.do(run, "work")
+        finally:
+            if form == "trio":
+                await race("race on trio", save, limit)
+            else:
+                racers = [asyncio.create_task(work()) for work in (save, limit)]
+                await asyncio.wait(racers, return_when=asyncio.FIRST_COMPLETED)
+                racers[0].cancel()
+
+    rental = rental_of(sim, form, scene)
+    rental.troubles["save"] = OSError()
+    await rental.begin()
+    assert await rental.end() == ["work", "save", *ending(form)]
+    assert "save" in skipped(caplog)
+
+
+@once
+async def test_a_branch_that_a_block_leaves_behind_does_not_delay_the_end(sim, caplog):
+    async def script(film, run):
+        async def heartbeat():
+            for number in count():
+                await run.sleep(f"pause {number}", DAY)
+
+        try:
+            await film.do(run, "work")
+        finally:
+            branches.append(asyncio.create_task(heartbeat()))
+            await run.sleep("cool", 20)
+
+    branches, rental = [], Rental(sim, script)
+    await rental.begin()
+    assert await rental.end() == ["work", "hook done"]
+    assert not skipped(caplog)
+
+
+@pytest.mark.parametrize(
+    ("form", "gap", "place"),
+    [
+        ("trio", "event", "work"),
+        ("trio", "event", "save"),
+        ("body on trio", "event", "save"),
+        ("group", "event", "save"),
+        ("gather", "event", "work"),
+        ("group", "join", "save"),
+        ("group", "join", "remove a"),
+    ],
+)
+@once
+async def test_a_block_that_is_cut_between_its_steps_is_logged(
+    sim, form, gap, place, caplog
+):
+    async def scene(film, run):
+        try:
+            await film.do(run, "work")
+        finally:
+            if place != "work":
+                await film.do(run, "save")
+            if gap == "join":
+                await beside(form, lambda name: film.do(run, f"remove {name}"), "a")
+            else:
+                await (trio if "trio" in form else asyncio).Event().wait()
+            await film.do(run, "confirm")
+
+    rental = rental_of(sim, form, scene)
+    rental.troubles[place] = 20
+    await rental.begin()
+    assert "confirm" not in await rental.end()
+    assert events(caplog, "undo_skipped")
+
+
+@once
+async def test_a_wide_nursery_in_a_cancelled_block_runs_all_steps(sim, monkeypatch):
+    async def scene(film, run):
+        try:
+            await run.sleep("rest", DAY)
+        finally:
+            await beside("trio", partial(film.do, run), "abcde")
+
+    monkeypatch.setattr(pacing, "SLICE", 2)
+    rental = rental_of(sim, "trio", scene)
+    await rental.begin()
+    assert sorted((await rental.end())[:-2]) == [*"abcde"]
 
 
 @pytest.mark.parametrize("form", RACES)
