@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from inspect import unwrap
+from types import CodeType
 from typing import TYPE_CHECKING, Any, cast
 
 from clusterkit.entities.failures import SUSPECT
@@ -50,12 +51,18 @@ def _unreplayed(entity: str, record: TaskRecord) -> list[Leftover]:
     """Return the event for a cancelled saga that cannot be replayed, if it has a `finally`."""
     is_due = record.spec.is_saga and record.may_clean_up
     code = getattr(unwrap(record.spec.function), "__code__", None) if is_due else None
-    if code is None or not finally_lines(code):
+    if code is None or not _has_finally(code):
         return []
     remedy = (
         "it cannot be replayed, so do the work of its steps under `finally` by hand"
     )
     return [leftover("undo_skipped", entity, record, None, remedy)]
+
+
+def _has_finally(code: CodeType) -> bool:
+    """Return whether a function has a `finally`, or one inside it, as for `run.each`."""
+    inner = (one for one in code.co_consts if isinstance(one, CodeType))
+    return bool(finally_lines(code)) or any(map(_has_finally, inner))
 
 
 def begin(tasks: DurableTasks, record: TaskRecord, attempt: int) -> Run | None:

@@ -318,10 +318,9 @@ class CleanupShields:
                     shield.interrupt()
 
     def refuse(self) -> None:
-        """Let no cancellation wait any longer, since the run is over."""
+        """Interrupt all steps, since the run is over. asyncio's groups cancel a branch only once."""
         for shield in self._shields.values():
-            if shield.is_waiting:
-                shield.interrupt()
+            shield.interrupt()
 
 
 async def _interrupt_at_shutdown(shield: _StepShield) -> None:

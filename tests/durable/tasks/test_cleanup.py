@@ -479,6 +479,59 @@ async def test_an_operator_ends_a_cleanup_in_trouble(sim, loop, undo, trouble, c
     assert len(events(caplog, "undo_skipped")) == 1
 
 
+@pytest.mark.parametrize("form", ["trio", "group", "each"])
+@once
+async def test_an_operator_ends_the_cleanups_of_several_branches(sim, form, caplog):
+    async def script(film, run):
+        async def branch(item):
+            try:
+                await run.sleep(f"rest {item}", DAY)
+            finally:
+                await film.do(run, f"save {item}")
+
+        if form == "each":
+            await run.each("reels", ["a", "b"], branch)
+        else:
+            await beside(form, branch, "ab")
+
+    rental = Rental(sim, script, "trio" if form == "trio" else "asyncio")
+    rental.troubles = {"save a": DAY, "save b": DAY}
+    await rental.begin()
+    await rental.cancel()
+    await trio.sleep(70)
+    assert await rental.cancel_as_operator()
+    assert sorted(await rental.end()) == ["hook cancelled", "save a", "save b"]
+    assert events(caplog, "undo_skipped")
+    assert not events(caplog, "actor_crashed")
+
+
+@once
+async def test_a_cleanup_in_an_item_that_cannot_run_is_logged(sim, caplog):
+    class Studio(DurableEntity[None], kind="studio"):
+        @saga(public=True)
+        async def render(self, run) -> None:
+            async def reel(number):
+                await run.step("rent", int)
+                try:
+                    raise NameError
+                finally:
+                    await run.step("remove", int)
+
+            await run.each("reels", range(2), reel)
+
+        @call
+        async def cancel(self) -> None:
+            await self.render.cancel()
+
+    studio = await sim.entity(Studio)
+    await studio.post(Studio.render)
+    await trio.sleep(10)
+    assert events(caplog, "task_stuck")
+    await studio.call(Studio.cancel)
+    await trio.sleep(10)
+    assert len(events(caplog, "undo_skipped")) == 1
+
+
 @once
 async def test_a_repeated_cancel_spares_a_healthy_cleanup(sim):
     rental = Rental(sim, render)
