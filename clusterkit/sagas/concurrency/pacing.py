@@ -37,8 +37,7 @@ class Pacing:
     async def wait(self) -> None:
         """Wait until a step or wait may begin."""
         self._burst += 1
-        # trio would cancel this wait, and so skip the step of a cleanup.
-        if self._burst > SLICE and not self._commits.loop.is_in_cancelled_scope():
+        if self._burst > SLICE:
             if not self.slices:
                 self._commits.runtime.timers.call_after(0, self._begin_slice)
             if not self.slices or self._burst % SLICE == 1:
