@@ -513,3 +513,24 @@ async def test_a_failure_under_gather_lets_a_try_finish_but_begins_no_other(sim)
     rental = Rental(sim, script)
     await rental.begin()
     assert (await rental.end(), rental.calls) == (["hook failed"], ["booked"])
+
+
+@Promise("cancel-runs-finally")
+@once
+async def test_a_cancelled_saga_waits_for_a_branch_on_its_way_to_a_cleanup(sim):
+    async def script(film, run):
+        async def scene():
+            try:
+                for number in range(40):
+                    with suppress(BaseException):
+                        await run.sleep(f"rest {number}", DAY)
+            finally:
+                await film.do(run, "remove")
+
+        branches.append(asyncio.create_task(scene()))
+        await run.sleep("wait", DAY)
+
+    branches, rental = [], Rental(sim, script)
+    await rental.begin()
+    await rental.cancel()
+    assert await rental.end() == ["remove", "hook cancelled"]
