@@ -24,7 +24,7 @@ def read(transaction, last):
     for insert in OUTCOMES, RECORDS:
         transaction.execute(f"{NUMBERS} {insert}", last=last, empty=b"")
     transaction.execute("analyze ck_task")
-    wanted = [("job", "k", "work", f"t{n}", "", 0) for n in range(last + 1)]
+    wanted = [("job", "k", "work", f"t{n}", "", 0, 0) for n in range(last + 1)]
     assert [row[0] for row in _select_latest(wanted, transaction)] == [1]
 
 
