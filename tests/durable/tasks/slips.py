@@ -1,10 +1,13 @@
 """An entity that this release and the previous one both host, and a caller of the previous one."""
 
 import sys
+from itertools import count
 
 import trio
 
 from clusterkit import DurableEntity, call, create_client, saga
+
+TICKETS = count()
 
 
 class Office(DurableEntity[bool], kind="office"):
@@ -16,6 +19,13 @@ class Office(DurableEntity[bool], kind="office"):
     @saga(public=True, queue=True)
     async def queued(self, run, name: str) -> str:
         return name
+
+    @saga(public=True, queue=True)
+    async def ticket(self, run) -> int:
+        return await run.update("next", self.next_ticket)
+
+    def next_ticket(self) -> int:
+        return next(TICKETS)
 
     @call
     async def start(self, name: str) -> None:

@@ -54,6 +54,14 @@ class Payroll(DurableEntity[int], kind="payroll"):
         await run.until("open", lambda: not self.state)
         return name
 
+    @saga(public=True, queue=True)
+    async def ticket(self, run, desk: str) -> int:
+        return await run.update("count", self.next_number)
+
+    @saga(public=True, queue=True)
+    async def bare_ticket(self, run) -> int:
+        return await run.update("count", self.next_number)
+
     @saga(public=True)
     async def refresh(self, run) -> str:
         await run.sleep("load", 1)
@@ -220,6 +228,35 @@ async def test_equal_arguments_need_no_key(store_url):
         await payroll.call(Payroll.start, "slip", "bob", "run-1")
         assert await payroll.result(Payroll.slip, key="run-1") == "bob"
         assert await payroll.result(Payroll.slip) == "ann"
+
+
+@Promise("result-is-of-own-post")
+@pytest.mark.parametrize("post", [(Payroll.ticket, "desk"), (Payroll.bare_ticket,)])
+async def test_the_runs_of_a_queue_always_differ(store_url, post):
+    async with node_with(store_url, entities=[Payroll]) as node:
+        payroll, task = node.entity(Payroll, 1).within(60), post[0]
+        tickets = []
+        for _ in range(2):
+            key = await payroll.idempotent("click").post(*post)
+            tickets.append(await payroll.result(task))
+        await payroll.post(*post)
+        with is_refused():
+            await payroll.result(task)
+        assert tickets == [await payroll.result(task, key=key)] * 2
+        assert await payroll.result(task, latest=True) == tickets[0] + 1
+
+
+@once
+async def test_a_queue_need_not_drain_for_the_refusal(sim):
+    _, payroll = await payroll_on(sim)
+    for _ in range(2):
+        await run_for(payroll, "ann", task=Payroll.queued)
+    await payroll.call(Payroll.close, True)
+    await payroll.post(Payroll.queued, "ann")
+    with trio.fail_after(1), is_refused():
+        await payroll.result(Payroll.queued)
+    with pytest.raises(CallTimeout):
+        await payroll.result(Payroll.queued, latest=True)
 
 
 @once

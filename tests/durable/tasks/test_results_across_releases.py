@@ -49,7 +49,7 @@ async def expect_refusal(office, task=Office.slip):
 
 
 async def ask_old_host(office, prefix):
-    """Leave the entities `job`, `slip` and `queued`, with a prefix."""
+    """Leave the entities `job`, `slip`, `queued` and `desk`, with a prefix."""
     await (job := office(f"{prefix}job")).post(Office.slip, "ann")
     await as_stranger(expect, job, "ann")
     await expect(job, "ann")
@@ -61,6 +61,10 @@ async def ask_old_host(office, prefix):
         await shared.call(Office.close, False)
         await expect_refusal(shared, task)
         assert await shared.result(task, key=key) == "ann"
+    await (desk := office(f"{prefix}desk")).post(Office.ticket)
+    await as_stranger(desk.post, Office.ticket)
+    with pytest.raises(ConfigError, match="key="):
+        await desk.result(Office.ticket)
 
 
 def serve_requests(address):
@@ -80,6 +84,8 @@ def serve_requests(address):
 
 async def read_old_outcomes(office, prefix):
     await expect(office(f"{prefix}job"), "ann")
+    with pytest.raises(ConfigError, match="key="):
+        await office(f"{prefix}desk").result(Office.ticket)
     for task in Office.slip, Office.queued:
         await expect_refusal(shared := office(f"{prefix}{task.event}"), task)
         await run_for(shared, "bob", task)
