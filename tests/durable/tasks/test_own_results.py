@@ -1,5 +1,6 @@
 """`result` answers for the post whose key it gets. Without a key, it does not guess."""
 
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -20,6 +21,7 @@ from clusterkit import (
 )
 from clusterkit.actors.tasks.last_posts import MOST_ENTITIES, last_post, note_post
 from clusterkit.errors import CallTimeout, ConfigError, StepFailed
+from clusterkit.sagas.task_outcome import DIGEST_SIZE
 from clusterkit.store.sweep import sweep
 from tests.durable.inspection.listing import show
 from tests.durable.tasks.sagas import DAY, STORE, once
@@ -257,6 +259,40 @@ async def test_a_queue_need_not_drain_for_the_refusal(sim):
         await payroll.result(Payroll.queued)
     with pytest.raises(CallTimeout):
         await payroll.result(Payroll.queued, latest=True)
+
+
+@Promise("result-is-of-own-post")
+@pytest.mark.parametrize(
+    ("old", "new", "is_mixed"),
+    [
+        (["", "bob"], [], False),
+        ([""], ["bob"], False),
+        (["bob", ""], ["bob"], False),
+        (["", "ann", "bob"], [], True),
+        (["", "ann"], ["bob"], True),
+        (["bob"], ["", "bob"], True),
+    ],
+)
+async def test_a_failure_without_a_digest_is_no_other_caller(
+    store_url, old, new, is_mixed
+):
+    async def run_all(names):
+        for name in names:
+            keys.append(await payroll.post(Payroll.slip, name))
+            with suppress(Rejected):
+                await payroll.result(Payroll.slip, key=keys[-1])
+
+    async with node_with(store_url, entities=[Payroll]) as node:
+        payroll, keys = node.entity(Payroll, 1).within(60), []
+        await run_all(old)
+        strip = f"update ck_task_outcome set steps = substr(steps, {DIGEST_SIZE + 1})"
+        await node.store.database().transact(lambda t: t.execute(strip))
+        await run_all(new)
+        with is_refused() if is_mixed else nullcontext():
+            assert await payroll.result(Payroll.slip) == "bob"
+        note_post(payroll.name, "slip").append(keys[(old + new).index("")])
+        with is_refused() if is_mixed else pytest.raises(Rejected, match="no name"):
+            await payroll.result(Payroll.slip)
 
 
 @once

@@ -118,15 +118,18 @@ async def test_through_an_upgrade_a_rollback_and_an_upgrade(
             for key in "aside", "running":
                 await office(key).call(Office.close, True)
                 await office(key).post(Office.slip, "bob")
-            await office("aside").post(Office.slip, "ann")
+            key = await office("aside").post(Office.slip, "ann")
             with pytest.raises(TaskRunning):
-                await run_for(office("aside"), "ann")
+                await office("aside").result(Office.slip, key=key)
+            await office("aside").post(Office.slip, "ann")
 
             await deploy(ROOT)
             await as_stranger(read_old_outcomes, office, "first ")
             for key in "aside", "running":
                 await office(key).call(Office.close, False)
-            await as_stranger(expect_refusal, office("aside"))
+            await as_stranger(expect, office("aside"), "bob")
+            with pytest.raises(TaskRunning):
+                await office("aside").result(Office.slip)
             await as_stranger(expect, office("running"), "bob")
             await run_old("slips.py", hosts.addresses["a"], COOKIE)
             await run_for(office("between"), "bob")
