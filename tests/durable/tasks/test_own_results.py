@@ -21,6 +21,7 @@ from clusterkit import (
 )
 from clusterkit.actors.tasks.last_posts import MOST_ENTITIES, last_post, note_post
 from clusterkit.errors import CallTimeout, ConfigError, StepFailed
+from clusterkit.sagas import result_waits
 from clusterkit.sagas.task_outcome import DIGEST_SIZE
 from clusterkit.store.sweep import sweep
 from tests.durable.inspection.listing import show
@@ -293,6 +294,20 @@ async def test_a_failure_without_a_digest_is_no_other_caller(
         note_post(payroll.name, "slip").append(keys[(old + new).index("")])
         with is_refused() if is_mixed else pytest.raises(Rejected, match="no name"):
             await payroll.result(Payroll.slip)
+
+
+@once
+async def test_the_latest_result_costs_no_comparison(sim, monkeypatch):
+    def note(wanted, transaction):
+        compares.update(row[-1] for row in wanted)
+        return select(wanted, transaction)
+
+    _, payroll = await payroll_on(sim)
+    await run_for(payroll, "ann")
+    compares, select = set(), result_waits._select_latest
+    monkeypatch.setattr(result_waits, "_select_latest", note)
+    assert await payroll.result(Payroll.slip, latest=True) == "ann"
+    assert compares == {0}
 
 
 @once
