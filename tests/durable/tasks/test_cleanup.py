@@ -479,6 +479,30 @@ async def test_an_operator_ends_a_cleanup_in_trouble(sim, loop, undo, trouble, c
     assert len(events(caplog, "undo_skipped")) == 1
 
 
+@pytest.mark.parametrize("finished", [1, 2, 4])
+@once
+async def test_a_branch_left_behind_goes_on_with_its_cleanup_at_a_cancel(sim, finished):
+    async def branch(film, run):
+        await film.do(run, "rent")
+        try:
+            await film.do(run, "work")
+        finally:
+            for number in range(finished):
+                await film.do(run, f"save {number}")
+            await film.do(run, "remove")
+            await film.do(run, "report")
+
+    async def script(film, run):
+        branches.append(asyncio.create_task(branch(film, run)))
+        await film.do(run, "order")
+
+    rental, branches = Rental(sim, script), []
+    rental.troubles = {"rent": 2, "order": 1, "remove": 20}
+    await rental.begin()
+    await rental.cancel()
+    assert (await rental.end())[-3:] == ["remove", "report", "hook cancelled"]
+
+
 @pytest.mark.parametrize("form", ["trio", "group", "each"])
 @once
 async def test_an_operator_ends_the_cleanups_of_several_branches(sim, form, caplog):
