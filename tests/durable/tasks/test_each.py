@@ -2,10 +2,12 @@
 
 import asyncio  # noqa: TID251
 import gc
-from collections import deque
+from collections import Counter, deque, namedtuple
 from contextlib import suppress
 from dataclasses import dataclass
+from enum import Enum
 from functools import partial
+from pathlib import PurePath
 
 import pytest
 import trio
@@ -278,6 +280,31 @@ async def test_the_store_cannot_tell_the_items_of_a_secret_saga(sim, monkeypatch
     saga.items = [2, 1]
     await stuck_with(saga, 20)
     assert len(saga.calls) == 2
+
+
+Region = Enum("Region", "EAST WEST")
+Pair = namedtuple("Pair", "number region")
+
+UNSENDABLE = {
+    "members": [*Region],
+    "named tuples": [Pair(1, region) for region in Region],
+    "ranges": [range(10), range(10, 20)],
+    "paths": [PurePath("a"), PurePath("b")],
+    "large numbers": [2**80, 2**81],
+    "counters": [Counter("a"), Counter("b")],
+}
+
+
+@pytest.mark.parametrize("form", UNSENDABLE)
+@once
+async def test_items_may_be_data_that_no_message_holds(sim, form):
+    saga = mailing(items := UNSENDABLE[form])
+    await saga.start(sim)
+    await trio.sleep(1)
+    await redeploy(saga, items=items[::-1])
+    assert "other items" in await stuck_with(saga)
+    await redeploy(saga, items=items)
+    assert (await saga.end(900)).outcome == "done"
 
 
 @pytest.mark.parametrize(
