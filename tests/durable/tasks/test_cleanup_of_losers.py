@@ -534,3 +534,41 @@ async def test_a_cancelled_saga_waits_for_a_branch_on_its_way_to_a_cleanup(sim):
     await rental.begin()
     await rental.cancel()
     assert await rental.end() == ["remove", "hook cancelled"]
+
+
+@on_both_loops
+@once
+async def test_an_older_branch_is_no_part_of_a_cleanup(sim, loop):
+    """Its first step begins while its parent is under `finally`, and fails for ever."""
+
+    async def script(film, run):
+        is_due = (trio if loop == "trio" else asyncio).Event()
+
+        async def watch():
+            await is_due.wait()
+            await film.do(run, "watch")
+
+        async def fail():
+            await run.sleep("doubt", 15)
+            raise Rejected
+
+        async def work(start):
+            start(watch)
+            start(fail)
+            try:
+                await film.do(run, "work")
+            finally:
+                is_due.set()
+                await film.do(run, "save")
+
+        if loop == "trio":
+            async with trio.open_nursery() as nursery:
+                await work(nursery.start_soon)
+        else:
+            async with asyncio.TaskGroup() as group:
+                await work(lambda function: group.create_task(function()))
+
+    rental = Rental(sim, script, loop)
+    rental.troubles = {"watch": OSError(), "save": 20}
+    await rental.begin()
+    assert sorted(await rental.end()) == ["hook failed", "save", "watch", "work"]

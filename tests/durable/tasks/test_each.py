@@ -2,12 +2,13 @@
 
 import asyncio  # noqa: TID251
 import gc
-from collections import Counter, deque, namedtuple
+from collections import Counter, deque
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 from pathlib import PurePath
+from typing import NamedTuple
 
 import pytest
 import trio
@@ -283,7 +284,12 @@ async def test_the_store_cannot_tell_the_items_of_a_secret_saga(sim, monkeypatch
 
 
 Region = Enum("Region", "EAST WEST")
-Pair = namedtuple("Pair", "number region")
+
+
+class Pair(NamedTuple):
+    number: int
+    region: Region
+
 
 UNSENDABLE = {
     "members": [*Region],
