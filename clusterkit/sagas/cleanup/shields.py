@@ -159,7 +159,7 @@ class CleanupShields:
         is_cancelled = self._add(shield)
         try:
             await loop.run_shielded(finish, shield)
-        except BaseException:
+        except BaseException:  # the cancellation is repeated after a finished step
             if shield.is_interrupted or not (values or errors):
                 raise
         finally:
@@ -282,7 +282,7 @@ class CleanupShields:
         try:
             async with self._loop.cancel_after(expire, is_shielded=is_cleanup):
                 yield
-        except BaseException as error:
+        except BaseException as error:  # `DeadlinePassed` replaces the deadline's own
             is_own = isinstance(error, TimeoutError) or not any(
                 isinstance(one, Exception) for one in leaves(error)
             )

@@ -277,7 +277,8 @@ class BatchWorld(World):
             if job.action:
                 nursery.start_soon(self.interrupt, sender, job)
             await trio.sleep(self.rng.choice([0, 0.5]))
-            outcome = await outcome_of(partial(reader.result, self.worker.job))
+            latest = partial(reader.result, self.worker.job, latest=True)
+            outcome = await outcome_of(latest)
             self.outcomes[job.number] = outcome
             self.tell(f"job {job.number} has ended with {outcome}")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from .laws import MOMENT
 from .ledger import logged
 from .programs import BRANCHING, VERBS, is_inside
-from .tails import has_expired
+from .tails import has_expired, is_refused_at
 
 WORK = ("began", "acted")
 
@@ -58,8 +58,13 @@ def _expired_around(journal, name):
 
 
 def _was_stuck(journal, run):
-    actor = f"actor={'/'.join(journal.program.entity_of(run))} "
-    return journal.all("bug") or any(actor in e.value for e in journal.all("log"))
+    name = "/".join(journal.program.entity_of(run))
+    marks = f"actor={name} ", f"task_stuck entity={name} "
+    is_refused = any(
+        is_refused_at(journal, cut) for cut in journal.all("cut", f"{run}.body")
+    )
+    is_logged = any(mark in e.value for e in journal.all("log") for mark in marks)
+    return journal.all("bug") or is_refused or is_logged
 
 
 def _was_in_branch(journal, block, verb):

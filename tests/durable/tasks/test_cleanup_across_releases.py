@@ -1,13 +1,11 @@
 """A cancelled saga's cleanup goes on in another process, and in another release."""
 
-import subprocess
-import sys
 from contextlib import suppress
-from pathlib import Path
 
 import trio
 
 from clusterkit import DurableEntity, Rejected, StepFailed, TaskRun, call, saga
+from tests.durable.other_release import run_in
 from tests.promises import Promise
 from tests.store.nodes import node_with
 
@@ -121,13 +119,6 @@ async def end_show(url):
         await node.entity(Show, "news").call(Show.announce, "resumed")
         await wait_for("done")
     assert {*done} <= {"report", "done"}
-
-
-async def run_in(release, function, *args):
-    paths = [str(release), str(Path(__file__).parents[3])]
-    code = f"import sys, trio; sys.path[:0] = {paths}; import {function.__module__} as test"
-    code += f"; trio.run(test.{function.__name__}, *{args!r})"
-    await trio.run_process([sys.executable, "-c", code], stdin=subprocess.DEVNULL)
 
 
 @Promise("cancel-runs-finally")

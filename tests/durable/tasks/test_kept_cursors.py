@@ -12,7 +12,7 @@ from pathlib import Path
 
 from clusterkit import DurableEntity, call, saga
 from tests.durable.kept_stores import main, until_rows
-from tests.durable.tasks.test_cleanup_across_releases import run_in
+from tests.durable.other_release import run_in
 from tests.promises import Promise
 from tests.store.nodes import node_with
 
