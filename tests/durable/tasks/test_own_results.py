@@ -37,7 +37,7 @@ NUMBERS = count()
 
 
 @dataclass
-class Slip:
+class WageSlip:
     name: str
     months: tuple[int, ...]
 
@@ -71,7 +71,7 @@ class Payroll(DurableEntity[int], kind="payroll"):
         return "fresh"
 
     @saga(public=True)
-    async def count(self, run, slip: Slip) -> int:
+    async def count(self, run, slip: WageSlip) -> int:
         await run.until("open", lambda: not self.state)
         return await run.update("count", self.next_number)
 
@@ -82,8 +82,8 @@ class Payroll(DurableEntity[int], kind="payroll"):
     async def unlock(self, run, pin: str) -> None: ...
 
     @saga(public=True)
-    async def detailed(self, run, name: str) -> Slip:
-        return Slip(name, (5, 6))
+    async def detailed(self, run, name: str) -> WageSlip:
+        return WageSlip(name, (5, 6))
 
     @saga(public=True)
     async def collect(self, run, name: str) -> bool:
@@ -95,7 +95,7 @@ class Payroll(DurableEntity[int], kind="payroll"):
             "again", partial(other.result, key=key), Payroll.detailed
         )
         await run.sleep("replay", 10)
-        return slip == again == Slip(name, (5, 6))
+        return slip == again == WageSlip(name, (5, 6))
 
     @call
     async def start(self, task: str, name: str, key: str = "") -> None:
@@ -216,7 +216,7 @@ async def test_ann_never_gets_the_result_of_bob(store_url, story):
 @Promise("result-is-of-own-post")
 async def test_equal_arguments_need_no_key(store_url):
     async with node_with(store_url, entities=[Payroll]) as node:
-        payroll, slip = node.entity(Payroll, 1).within(60), Slip("ann", (5,))
+        payroll, slip = node.entity(Payroll, 1).within(60), WageSlip("ann", (5,))
         first = await run_for(payroll, slip, task=Payroll.count)
         await payroll.call(Payroll.close, True)
         await payroll.post(Payroll.count, slip)
