@@ -572,3 +572,27 @@ async def test_an_older_branch_is_no_part_of_a_cleanup(sim, loop):
     rental.troubles = {"watch": OSError(), "save": 20}
     await rental.begin()
     assert sorted(await rental.end()) == ["hook failed", "save", "watch", "work"]
+
+
+@Promise("branch-cleans-up")
+@once
+async def test_items_that_fail_together_wait_for_the_branches_that_they_leave(sim):
+    async def script(film, run):
+        async def scene(number):
+            try:
+                await run.sleep("rest", DAY)
+            finally:
+                await film.do(run, f"save {number}")
+                await film.do(run, f"remove {number}")
+
+        async def item(number):
+            branches.append(asyncio.create_task(scene(number)))
+            await run.sleep("doubt", 1)
+            raise Rejected
+
+        await run.each("reels", range(2), item)
+
+    branches, rental = [], Rental(sim, script)
+    rental.troubles = {"save 1": 20}
+    await rental.begin()
+    assert (await rental.end())[-2:] == ["remove 1", "hook failed"]
