@@ -1,8 +1,8 @@
 """The keys of the calling code's last posts, for a host that does not compare arguments.
 
-A host of the previous release answers a `result` without a key with the latest run, whoever has
-posted it. So may a later host, while the outcomes of that release are stored. The caller then checks
-that answer against the outcome of its own post. No other answer depends on these keys.
+If `result` has no key, a host of the previous release returns the latest run. That run may be
+another caller's. A later host may do the same while it has outcomes of that release. The caller
+then compares the answer with the outcome of its own post. No other answer depends on these keys.
 
 A thread may serve many requests in one context. So a `BlockingRef` passes a `sender`, and sees only
 its own posts.
